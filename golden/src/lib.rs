@@ -15,10 +15,11 @@ pub use skip::{require_program, skip};
 use data_encoding::HEXLOWER;
 use std::path::Path;
 
-/// Characters in a line of a golden file.
-const LINE: usize = 96;
+/// Number of hex digits per line of a golden file.
+const LINE_CHARS: usize = 96;
 
-/// The bytes in the golden file of this name, which must be these: see [`pinned_in`].
+/// Asserts that the bytes match the calling crate's golden file of the given name, and returns them. See
+/// [`pinned_in`].
 #[macro_export]
 macro_rules! pinned {
     ($name:expr, $bytes:expr $(,)?) => {
@@ -26,18 +27,18 @@ macro_rules! pinned {
     };
 }
 
-/// The bytes in `tests/golden/NAME.hex` of a crate's folder.
+/// Asserts that `bytes` match `tests/golden/NAME.hex` in `crate_dir`, and returns them.
 ///
 /// # Panics
 ///
-/// When the file is missing, or holds other bytes than these.
+/// Panics if the file is missing or its contents differ.
 pub fn pinned_in(crate_dir: &str, name: &str, bytes: &[u8]) -> Vec<u8> {
     let path = Path::new(crate_dir).join("tests/golden").join(format!("{name}.hex"));
     let hex = HEXLOWER.encode(bytes);
     if std::env::var_os("UPDATE_GOLDEN").is_some() {
         let lines: String = hex
             .as_bytes()
-            .chunks(LINE)
+            .chunks(LINE_CHARS)
             .map(|line| String::from_utf8_lossy(line).into_owned() + "\n")
             .collect();
         std::fs::write(&path, lines).unwrap_or_else(|e| panic!("{}: {e}", path.display()));
@@ -45,7 +46,7 @@ pub fn pinned_in(crate_dir: &str, name: &str, bytes: &[u8]) -> Vec<u8> {
     let golden = std::fs::read_to_string(&path)
         .unwrap_or_else(|e| panic!("{}: {e}; UPDATE_GOLDEN=1 writes it", path.display()));
     let golden: String = golden.split_whitespace().collect();
-    assert_eq!(golden, hex, "{name} is encoded differently now: older nodes could not read it");
+    assert_eq!(golden, hex, "the encoding of {name} has changed: older nodes could not read it");
     bytes.to_vec()
 }
 

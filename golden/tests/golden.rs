@@ -1,13 +1,13 @@
-//! What a golden file is good for: it fails.
+//! Tests that a mismatched or missing golden file causes a panic.
 
 #[test]
 #[should_panic(expected = "older nodes could not read it")]
-fn other_bytes_than_the_file_holds_are_refused() {
+fn mismatched_bytes_panic() {
     orbweave_golden::pinned!("example", &[1, 3]);
 }
 
 #[test]
 #[should_panic(expected = "UPDATE_GOLDEN=1 writes it")]
-fn a_missing_file_is_named() {
+fn a_missing_file_panics_with_a_hint() {
     orbweave_golden::pinned!("missing", &[1]);
 }

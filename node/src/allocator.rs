@@ -1,20 +1,20 @@
-//! The allocator of the program: mimalloc, since glibc's takes a twelfth of a request's time.
+//! The global allocator: mimalloc, because glibc's allocator accounts for a twelfth of a request's time.
 //!
-//! The compile child keeps glibc's. Its bound counts the memory that it can write to, of which mimalloc takes a gibibyte
-//! at once, and half as much again as glibc when told to take it bit by bit.
+//! The compiler's child process keeps glibc's allocator. Its memory limit counts all writable memory, and
+//! mimalloc reserves 1 GiB up front, or 1.5 times as much as glibc when configured to reserve incrementally.
 
 use mimalloc::MiMalloc;
 use rustix::fs::{Mode, OFlags};
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::sync::LazyLock;
 
-/// The longest path of a program, and the argument behind it.
+/// Buffer size for the longest executable path plus the first argument.
 const COMMAND_LINE_BYTES: usize = 4_096 + 64;
 
-/// Decided by the first allocation, for good.
+/// Whether this process is the compiler's child process. Computed once, on the first allocation.
 static IS_COMPILE_CHILD: LazyLock<bool> = LazyLock::new(is_compile_child);
 
-/// Must not allocate, as `std::env::args` does.
+/// Checks the first command-line argument. Must not allocate, so it cannot use `std::env::args`.
 fn is_compile_child() -> bool {
     let mut line = [0; COMMAND_LINE_BYTES];
     let file = rustix::fs::open(c"/proc/self/cmdline", OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty());
@@ -28,20 +28,22 @@ struct Allocator;
 static ALLOCATOR: Allocator = Allocator;
 
 #[allow(unsafe_code)]
-// SAFETY: every call goes unchanged to one allocator, which is the same for the whole life of the process.
+// SAFETY: every call is forwarded unchanged to one allocator, which stays the same for the lifetime of the
+// process.
 unsafe impl GlobalAlloc for Allocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        // SAFETY: by our caller.
+        // SAFETY: the caller upholds the contract of `GlobalAlloc::alloc`.
         unsafe { if *IS_COMPILE_CHILD { System.alloc(layout) } else { MiMalloc.alloc(layout) } }
     }
 
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
-        // SAFETY: by our caller.
+        // SAFETY: the caller upholds the contract of `GlobalAlloc::alloc_zeroed`.
         unsafe { if *IS_COMPILE_CHILD { System.alloc_zeroed(layout) } else { MiMalloc.alloc_zeroed(layout) } }
     }
 
     unsafe fn realloc(&self, block: *mut u8, layout: Layout, size: usize) -> *mut u8 {
-        // SAFETY: by our caller, who has the block from the same one of the two.
+        // SAFETY: the caller upholds the contract of `GlobalAlloc::realloc`, and `block` came from the same
+        // allocator.
         unsafe {
             if *IS_COMPILE_CHILD {
                 System.realloc(block, layout, size)
@@ -52,7 +54,8 @@ unsafe impl GlobalAlloc for Allocator {
     }
 
     unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
-        // SAFETY: by our caller, who has the block from the same one of the two.
+        // SAFETY: the caller upholds the contract of `GlobalAlloc::dealloc`, and `block` came from the same
+        // allocator.
         unsafe {
             if *IS_COMPILE_CHILD { System.dealloc(block, layout) } else { MiMalloc.dealloc(block, layout) }
         }

@@ -1,10 +1,8 @@
-//! The node and the command line as a library: what the `orbweave` binary, its
-//! benchmarks and its tests share.
+//! The node and the command line as a library, shared by the `orbweave` binary, its benchmarks and its tests.
 //!
-//! [`driver`] gives the sans-IO node of `orbweave-core` its clock, disk, network and
-//! executor; [`ingress`] carries requests and calls; [`api`] is how people and
-//! programs ask a running node; [`cli`] and [`manifest`] are what they write, and [`component`]
-//! reads what they bring.
+//! [`driver`] connects the sans-IO node of `orbweave-core` to a clock, disk, network and executor.
+//! [`ingress`] routes requests and calls. [`api`] is the admin API of a running node. [`cli`] implements the
+//! command line, [`manifest`] parses manifests, and [`component`] reads components.
 //!
 //! ```
 //! use orbweave_node::ingress::{HttpRoute, RouteEntry, RouteTable};

@@ -6,11 +6,12 @@ use std::process::ExitCode;
 
 const _: () = assert!(
     !orbweave_model::plant::SOWABLE,
-    "defects can be planted into this build: build without the feature `plants`, which is the simulator's alone"
+    "this build allows injected defects: build without the feature `plants`, which is only for the \
+     simulator"
 );
 
 fn main() -> ExitCode {
-    // Before all else: this process may have been started to compile one component.
+    // Check this first: the process may have been started only to compile a component.
     if std::env::args_os().nth(1).is_some_and(|arg| arg == orbweave_wasm::COMPILE_ARGUMENT) {
         return orbweave_wasm::compile_child_main();
     }

@@ -1,9 +1,8 @@
-//! How many decisions a second the pure choice makes over 300 candidates: plain, and with
-//! every term at work. `cargo bench -p orbweave-scheduler --bench choose`; in the same run
-//! the time of one pass over the same candidates that only adds up what they have free,
-//! which no choice can beat.
+//! Measures placement decisions per second over 300 candidates, from no policy to all terms active. Run with
+//! `cargo bench -p orbweave-scheduler --bench choose`. As a baseline that no decision can beat, it also times
+//! a single pass that only sums the candidates' free resources.
 
-#![allow(clippy::disallowed_methods, reason = "a measurement looks at the clock")]
+#![allow(clippy::disallowed_methods, reason = "a benchmark needs the clock")]
 
 use orbweave_model::{Label, Labels, NodeId, Resources, Selector, WorkloadName};
 use orbweave_scheduler::candidate::{Candidate, Choice, Need, RoundTrip};
@@ -14,18 +13,18 @@ use std::hint::black_box;
 use std::time::{Duration, Instant};
 
 const CANDIDATES: u16 = 300;
-const LASTS: Duration = Duration::from_secs(2);
+const MEASUREMENT_TIME: Duration = Duration::from_secs(2);
 
 fn main() {
     let labels: Vec<Labels> = (0..CANDIDATES).map(labels).collect();
     let denies = ["wasi:sockets".to_owned()];
     let candidates: Vec<Candidate> =
         (0..CANDIDATES).map(|n| candidate(n, &labels[usize::from(n)], &denies)).collect();
-    let floor = rate(|| {
+    let baseline = measure_rate(|| {
         let sum = candidates.iter().fold(Resources::default(), |sum, c| sum.plus(&c.free));
         black_box(sum);
     });
-    println!("one pass over {CANDIDATES} candidates   {floor:>10.0} /s");
+    println!("one pass over {CANDIDATES} candidates   {baseline:>10.0} /s");
     let (all, none) = (Selector::default(), Policy::default());
     let plain = Need {
         workload: "bench",
@@ -41,13 +40,13 @@ fn main() {
         policy: &none,
         imports: &[],
     };
-    report("plain", plain, &candidates, floor);
+    report("plain", plain, &candidates, baseline);
     let affinity: Selector = "tier=edge".parse().expect("a condition");
-    report("node affinity", Need { requires: &affinity, ..plain }, &candidates, floor);
+    report("node affinity", Need { requires: &affinity, ..plain }, &candidates, baseline);
     let apart = spread("node", Some(1));
-    report("anti-affinity", Need { policy: &apart, ..plain }, &candidates, floor);
+    report("anti-affinity", Need { policy: &apart, ..plain }, &candidates, baseline);
     let over = spread("site", None);
-    report("spread over sites", Need { policy: &over, ..plain }, &candidates, floor);
+    report("spread over sites", Need { policy: &over, ..plain }, &candidates, baseline);
     let requires: Selector = "tier in (edge, cloud), site, !spot".parse().expect("conditions");
     let imports = ["wasi:cli/environment@0.2.3".to_owned(), "wasi:http/types@0.2.3".to_owned()];
     let policy = Policy {
@@ -64,7 +63,7 @@ fn main() {
         "every term",
         Need { requires: &requires, policy: &policy, imports: &imports, ..plain },
         &candidates,
-        floor,
+        baseline,
     );
 }
 
@@ -99,33 +98,33 @@ fn candidate<'a>(n: u16, labels: &'a Labels, denies: &'a [String]) -> Candidate<
     }
 }
 
-/// Those are left out whose name does not contain the argument, if there is one.
-fn report(what: &str, need: Need<'_>, candidates: &[Candidate<'_>], floor: f64) {
-    if std::env::args().skip(1).any(|only| !only.starts_with('-') && !what.contains(&only)) {
+/// Runs and prints one benchmark, unless a command-line argument filters it out by name.
+fn report(name: &str, need: Need<'_>, candidates: &[Candidate<'_>], baseline: f64) {
+    if std::env::args().skip(1).any(|filter| !filter.starts_with('-') && !name.contains(&filter)) {
         return;
     }
     let mut rng = ChaCha8Rng::from_seed([1; 32]);
     let mut slot = 0;
-    let rate = rate(|| {
+    let rate = measure_rate(|| {
         slot += 1;
         let choice = Choice::new(Need { slot, ..need }, candidates);
         black_box(choice.best(&mut rng));
     });
-    println!("{what:<31} {rate:>10.0} /s   {:>6.1} passes", floor / rate);
+    println!("{name:<31} {rate:>10.0} /s   {:>6.1} passes", baseline / rate);
 }
 
-/// How often a second it is done, after as much again to warm up.
-fn rate(mut once: impl FnMut()) -> f64 {
-    let mut round = |lasts: Duration| {
-        let (begun, mut count) = (Instant::now(), 0_u32);
-        while begun.elapsed() < lasts {
+/// Returns how many times per second `operation` runs, after a warm-up.
+fn measure_rate(mut operation: impl FnMut()) -> f64 {
+    let mut round = |duration: Duration| {
+        let (start, mut count) = (Instant::now(), 0_u32);
+        while start.elapsed() < duration {
             for _ in 0..16 {
-                once();
+                operation();
             }
             count += 16;
         }
-        f64::from(count) / begun.elapsed().as_secs_f64()
+        f64::from(count) / start.elapsed().as_secs_f64()
     };
-    round(LASTS / 4);
-    round(LASTS)
+    round(MEASUREMENT_TIME / 4);
+    round(MEASUREMENT_TIME)
 }

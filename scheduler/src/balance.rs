@@ -1,7 +1,7 @@
-//! Which replica answers a call, and when a second one is asked: decisions, so pure.
+//! Load balancing and hedging: selects the replica for a call, and decides when to try a second one.
 //!
-//! The driver counts what is outstanding and measures round trips; what follows from
-//! them is decided here, by integers alone, and the simulator runs the same code.
+//! The driver counts outstanding calls and measures round-trip times. The decisions are pure functions on
+//! integers, and the simulator runs the same code.
 //!
 //! ```
 //! use orbweave_scheduler::balance::{Candidate, pick};
@@ -16,36 +16,36 @@ use std::time::Duration;
 #[cfg(test)]
 mod tests;
 
-/// What a call costs beside its round trip, so that microseconds of difference
-/// between two near replicas do not decide alone.
+/// Fixed cost added to each round-trip time, so that a difference of microseconds between two nearby replicas
+/// does not dominate the choice.
 pub const SERVICE_FLOOR_US: u64 = 500;
-/// One draw in this many takes the first of its two unseen, so that a replica whose
-/// round trip was once bad is measured again and not forgotten.
+/// One in this many picks takes a random replica without comparing costs, so that a replica that once had a
+/// bad round-trip time is measured again.
 pub const EXPLORE_ONE_IN: u64 = 32;
-/// A hedge never starts earlier than this.
+/// Minimum delay before a hedged request starts.
 pub const HEDGE_AFTER_MIN: Duration = Duration::from_millis(250);
-/// A hedge starts after this many times what the route typically takes.
+/// The hedging delay, as a multiple of the route's typical latency.
 pub const HEDGE_TYPICAL_TIMES: u32 = 3;
-/// A hedge never starts later than this, however slow the route is.
+/// Maximum delay before a hedged request starts, however slow the route is.
 pub const HEDGE_AFTER_MAX: Duration = Duration::from_secs(10);
 
-/// A replica that could answer, as the calling node sees it now.
+/// A replica that could serve a call, as currently seen by the calling node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Candidate {
-    /// The measured round trip to its node; zero for the calling node itself.
+    /// Measured round-trip time to the replica's node, in microseconds; zero for the calling node itself.
     pub rtt_us: u32,
-    /// Calls of this node that it has not answered yet.
+    /// Number of calls from this node to the replica that are awaiting a response.
     pub outstanding: u32,
-    /// Whether it runs on the calling node.
+    /// Whether the replica runs on the calling node.
     pub local: bool,
-    /// Whether a call to it failed, or hung, a moment ago.
+    /// Whether a call to the replica recently failed or hung.
     pub failed_recently: bool,
-    /// Whether the calling node has not asked it yet.
+    /// Whether the calling node has never called the replica.
     pub untried: bool,
 }
 
 impl Candidate {
-    /// What one more call is expected to wait for: lower is better.
+    /// Returns the expected latency of one more call. Lower is better.
     fn cost(&self) -> u64 {
         let latency = u64::from(self.rtt_us) + SERVICE_FLOOR_US;
         let cost = (u64::from(self.outstanding) + 1).saturating_mul(latency);
@@ -53,12 +53,12 @@ impl Candidate {
     }
 }
 
-/// The better of two, by outstanding calls and latency.
+/// Picks a replica by the power of two choices, comparing outstanding calls and latency. Returns its index,
+/// or `None` if there are no candidates.
 ///
-/// The two are drawn by `random` (64 even bits); a local replica always takes one of
-/// the two seats. A replica that was never asked goes first, one call at a time: nobody
-/// knows yet how it does. Replicas that failed a moment ago are asked only when there is
-/// no other. `None` when there is no candidate.
+/// The two choices are drawn using `random` (64 uniformly random bits), and a local replica is always one of
+/// them. An untried replica takes precedence, one call at a time, because its performance is unknown.
+/// Replicas that failed recently are used only if there are no others.
 pub fn pick(candidates: &[Candidate], random: u64) -> Option<usize> {
     let all = || candidates.iter().enumerate();
     let mut eligible: Vec<(usize, &Candidate)> = all().filter(|(_, c)| !c.failed_recently).collect();
@@ -70,25 +70,27 @@ pub fn pick(candidates: &[Candidate], random: u64) -> Option<usize> {
     }
     let explore = (random >> 59).is_multiple_of(EXPLORE_ONE_IN);
     let first = match eligible.iter().position(|(_, c)| c.local && !explore) {
-        Some(seat) => eligible.swap_remove(seat),
-        None => draw(&mut eligible, random & 0x1fff_ffff)?,
+        Some(index) => eligible.swap_remove(index),
+        None => remove_random(&mut eligible, random & 0x1fff_ffff)?,
     };
     if explore {
         return Some(first.0);
     }
-    let Some(second) = draw(&mut eligible, (random >> 29) & 0x1fff_ffff) else { return Some(first.0) };
-    // The draw is in random order, so that a tie falls evenly.
+    let Some(second) = remove_random(&mut eligible, (random >> 29) & 0x1fff_ffff) else {
+        return Some(first.0);
+    };
+    // The two are drawn in random order, so ties are broken evenly.
     Some(if second.1.cost() < first.1.cost() { second.0 } else { first.0 })
 }
 
-fn draw<'a>(from: &mut Vec<(usize, &'a Candidate)>, random: u64) -> Option<(usize, &'a Candidate)> {
+fn remove_random<'a>(from: &mut Vec<(usize, &'a Candidate)>, random: u64) -> Option<(usize, &'a Candidate)> {
     let count = u64::try_from(from.len()).ok().filter(|&n| n > 0)?;
-    let seat = usize::try_from(random % count).ok()?;
-    Some(from.swap_remove(seat))
+    let index = usize::try_from(random % count).ok()?;
+    Some(from.swap_remove(index))
 }
 
-/// What calls of one route typically take: a smoothed mean and deviation in integers
-/// (as RFC 6298 keeps them for round trips).
+/// The typical call latency of one route: a smoothed mean and deviation in integers, as RFC 6298 computes
+/// them for round-trip times.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Typical {
     mean_us: u64,
@@ -97,27 +99,27 @@ pub struct Typical {
 }
 
 impl Typical {
-    /// Takes note of a call that was answered.
-    pub fn observe(&mut self, took: Duration) {
-        let took_us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX).min(u64::MAX / 16);
+    /// Records the latency of a completed call.
+    pub fn observe(&mut self, latency: Duration) {
+        let latency_us = u64::try_from(latency.as_micros()).unwrap_or(u64::MAX).min(u64::MAX / 16);
         if self.samples == 0 {
-            self.mean_us = took_us;
-            self.deviation_us = took_us / 2;
+            self.mean_us = latency_us;
+            self.deviation_us = latency_us / 2;
         } else {
-            let error = self.mean_us.abs_diff(took_us);
+            let error = self.mean_us.abs_diff(latency_us);
             self.deviation_us = (3 * self.deviation_us + error) / 4;
-            self.mean_us = (7 * self.mean_us + took_us) / 8;
+            self.mean_us = (7 * self.mean_us + latency_us) / 8;
         }
         self.samples = self.samples.saturating_add(1);
     }
 
-    /// The smoothed mean; `None` before the first answer.
+    /// Returns the smoothed mean, or `None` before the first sample.
     pub fn mean(&self) -> Option<Duration> {
         (self.samples > 0).then(|| Duration::from_micros(self.mean_us))
     }
 
-    /// How long a call that may be repeated waits before a second replica is asked.
-    /// Before the first answer nobody knows what is typical: several times the least wait.
+    /// Returns how long a retryable call waits before it is also sent to a second replica. Before the first
+    /// sample, this is a multiple of the minimum delay.
     pub fn hedge_after(&self) -> Duration {
         if self.samples == 0 {
             return HEDGE_AFTER_MIN * (HEDGE_TYPICAL_TIMES + 1);

@@ -1,5 +1,5 @@
-//! Where a slot could go: each candidate is judged, then scored by small terms
-//! of which each explains itself.
+//! Selects the node for a slot. Candidates are filtered and then scored by small terms, each of which can
+//! explain its result.
 
 use crate::policy::{OVER_NODES, Policy, SPREADS_MAX, Spread};
 use crate::verdict::Verdict;
@@ -7,74 +7,75 @@ use orbweave_model::{Labels, NodeId, Resources, Selector, Word};
 use std::collections::BTreeMap;
 use std::ops::Deref;
 
-/// Candidates that a placer scores at most, drawn at random from those that fit:
-/// with sixteen the best of them is among the best tenth of all with 81 %. Where a slot shall
-/// be near something all are scored: of distances the best tenth is not good enough.
+/// Maximum number of candidates that a placer scores, sampled at random from those that fit. With 16, the
+/// best sample is in the top tenth of all candidates with a probability of 81 %. If the policy has `near`
+/// targets, all candidates are scored, because the top tenth is not good enough for distances.
 pub const SCORED_MAX: usize = 16;
 
-/// How far a node is from something, in microseconds of round trip.
+/// The round-trip time from a node to a target, in microseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum RoundTrip {
-    /// Nothing is known of it here: the node is asked, and knows.
+    /// Not known to the placer. The candidate checks it when it receives the offer.
     #[default]
     Unknown,
-    /// There is no way.
+    /// There is no path to the target.
     NoWay,
-    /// An end of the way measured it.
+    /// Measured by one of the two endpoints.
     Measured(u32),
-    /// By [coordinates](crate::coordinate). It counts as a measured one does, and refuses
-    /// nothing: it may be wrong.
+    /// Estimated from [coordinates](crate::coordinate). It is scored like a measurement, but never rejects a
+    /// candidate because it may be wrong.
     Estimated(u32),
 }
 
-/// What a slot asks of its place.
+/// The requirements of a slot for the node that runs it.
 #[derive(Debug, Clone, Copy)]
 pub struct Need<'a> {
-    /// The workload, for ties.
+    /// The workload's name, used to break ties.
     pub workload: &'a str,
-    /// The slot, for ties.
+    /// The slot number, used to break ties.
     pub slot: u32,
-    /// Conditions over the node's labels.
+    /// The selector that the node's labels must match.
     pub requires: &'a Selector,
-    /// What one replica takes.
+    /// The resources that one replica needs.
     pub resources: Resources,
-    /// Wishes and rules beyond these.
+    /// Additional placement preferences and constraints.
     pub policy: &'a Policy,
-    /// Interfaces that the component asks of its host.
+    /// The interfaces that the component imports from its host.
     pub imports: &'a [String],
 }
 
-/// What the placer knows of one node; it may be stale.
+/// The placer's view of one node, which may be stale.
 #[derive(Debug, Clone)]
 pub struct Candidate<'a> {
-    /// The node.
+    /// The node's ID.
     pub node: NodeId,
-    /// It stands by for this workload: the component is there, compiled.
+    /// Whether the node is a standby for this workload, with the component already compiled.
     pub ready: bool,
-    /// Its labels.
+    /// The node's labels.
     pub labels: &'a Labels,
-    /// What it had free when it last said so.
+    /// The free resources that the node last reported.
     pub free: Resources,
-    /// Slots of this workload that it holds.
+    /// Number of this workload's slots that the node holds.
     pub held: u32,
-    /// Those of them that end. Rules count them until they have, wishes do not.
+    /// Number of the `held` slots that are terminating. Constraints count them until they have stopped;
+    /// preferences do not.
     pub ending: u32,
-    /// Slots of any workload that it holds.
+    /// Number of slots that the node holds, across all workloads.
     pub load: u32,
-    /// Round-trip time to it, where measured.
+    /// Round-trip time to the node in microseconds, if measured.
     pub rtt_us: Option<u32>,
-    /// How far it is from what the policy wants to be near, in that order.
+    /// Round-trip time from the node to each of the policy's `near` targets, in the same order.
     pub near_us: Vec<RoundTrip>,
-    /// Interfaces that it grants no guest.
+    /// The interfaces that the node denies to all guests.
     pub denies: &'a [String],
-    /// A workload that it holds and that must not share a node with this one.
+    /// A workload on the node that must not share a node with this workload.
     pub conflict: Option<String>,
-    /// Why else it is passed over: it refused or failed this workload a moment ago, say.
+    /// Any other reason to skip the node, for example that it recently refused or failed this workload.
     pub hindrance: Option<Verdict>,
 }
 
 impl<'a> Candidate<'a> {
-    /// A node with these labels and this much free, of which nothing else is known.
+    /// Creates a candidate with the given labels and free resources, and defaults for everything else.
     pub fn new(node: NodeId, labels: &'a Labels, free: Resources) -> Self {
         Self {
             node,
@@ -93,96 +94,98 @@ impl<'a> Candidate<'a> {
     }
 }
 
-/// One choice: a slot, and all nodes that could take it.
+/// One placement decision: a slot and its candidate nodes.
 #[derive(Debug)]
 pub struct Choice<'a> {
     pub(crate) need: Need<'a>,
     pub(crate) candidates: &'a [Candidate<'a>],
-    /// For each label of the policy's `spread`.
+    /// Replica counts for each entry of the policy's `spread`.
     pub(crate) domains: Vec<Domains<'a>>,
 }
 
-/// How many are at one place, and how many of them end.
+/// The number of replicas on a node or in a spread domain, and how many of them are terminating.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Replicas {
+pub(crate) struct ReplicaCount {
     pub held: u32,
-    ending: u32,
+    terminating: u32,
 }
 
-impl Replicas {
-    /// Those on one node.
-    pub fn on(candidate: &Candidate) -> Self {
-        Self { held: candidate.held, ending: candidate.ending }
+impl ReplicaCount {
+    /// Returns the replica count of one node.
+    pub fn on_node(candidate: &Candidate) -> Self {
+        Self { held: candidate.held, terminating: candidate.ending }
     }
 
-    /// Those that will still be there.
-    pub fn stay(&self) -> u32 {
-        self.held.saturating_sub(self.ending)
+    /// Returns the number of replicas that are not terminating.
+    pub fn active(&self) -> u32 {
+        self.held.saturating_sub(self.terminating)
     }
 }
 
-/// Where replicas are, by the values of one label, or by nodes.
+/// Replica counts per spread domain: per value of one label, or per node.
 #[derive(Debug)]
 pub(crate) struct Domains<'a> {
-    /// The label; none over nodes.
+    /// The label's key, or `None` when spreading over nodes.
     label: Option<Word<&'a str>>,
-    /// Of each value that has any.
-    replicas: BTreeMap<Word<&'a str>, Replicas>,
-    /// At the value that has fewest, of those where more could be; 0 where no rule asks.
-    pub fewest: u32,
+    /// Replica count for each label value that has replicas.
+    replicas: BTreeMap<Word<&'a str>, ReplicaCount>,
+    /// The lowest replica count among the domains that could take a replica; 0 if there is no `max_skew`.
+    pub min_replicas: u32,
 }
 
 impl<'a> Domains<'a> {
-    /// Counts anew for each choice: with 10,000 replicas and a rule over a label that adds up to
-    /// seconds.
-    fn of(spread: &'a Spread, need: &Need<'a>, candidates: &'a [Candidate<'a>]) -> Self {
+    /// Counts the replicas per domain. This is repeated for each decision, which adds up to seconds with
+    /// 10,000 replicas and a constraint on a label.
+    fn count(spread: &'a Spread, need: &Need<'a>, candidates: &'a [Candidate<'a>]) -> Self {
         let label = (spread.over != OVER_NODES).then(|| Word::new(spread.over.as_str()));
-        let mut domains = Self { label, replicas: BTreeMap::new(), fewest: 0 };
+        let mut domains = Self { label, replicas: BTreeMap::new(), min_replicas: 0 };
         if let Some(label) = label {
             for candidate in candidates.iter().filter(|candidate| candidate.held > 0) {
                 if let Some(value) = candidate.labels.value(label) {
-                    let at = domains.replicas.entry(value.borrow()).or_default();
-                    at.held = at.held.saturating_add(candidate.held);
-                    at.ending = at.ending.saturating_add(candidate.ending);
+                    let count = domains.replicas.entry(value.borrow()).or_default();
+                    count.held = count.held.saturating_add(candidate.held);
+                    count.terminating = count.terminating.saturating_add(candidate.ending);
                 }
             }
         }
         if spread.max_skew.is_some() {
-            let open = candidates.iter().filter(|candidate| is_open(need, candidate));
-            domains.fewest = open.filter_map(|c| Some(domains.at(c)?.held)).min().unwrap_or(0);
+            let eligible = candidates.iter().filter(|candidate| counts_for_skew(need, candidate));
+            domains.min_replicas =
+                eligible.filter_map(|c| Some(domains.replicas_for(c)?.held)).min().unwrap_or(0);
         }
         domains
     }
 
-    /// The replicas at a candidate's value. `None` where it does not have the label.
-    fn at(&self, candidate: &Candidate) -> Option<Replicas> {
-        let Some(label) = self.label else { return Some(Replicas::on(candidate)) };
+    /// Returns the replica count of the candidate's domain, or `None` if the candidate lacks the label.
+    fn replicas_for(&self, candidate: &Candidate) -> Option<ReplicaCount> {
+        let Some(label) = self.label else { return Some(ReplicaCount::on_node(candidate)) };
         let value = candidate.labels.value(label)?;
         Some(self.replicas.get(&value.borrow()).copied().unwrap_or_default())
     }
 }
 
-/// Whether a slot could be there: where nothing may run, nothing holds the others back.
-fn is_open(need: &Need, candidate: &Candidate) -> bool {
-    let is_out = match candidate.hindrance {
+/// Returns whether the candidate counts towards the skew. A domain in which nothing may run must not block
+/// the others.
+fn counts_for_skew(need: &Need, candidate: &Candidate) -> bool {
+    let is_excluded = match candidate.hindrance {
         Some(Verdict::Cordoned | Verdict::Leaving | Verdict::Gone) => true,
-        // Who cannot be asked counts with what it holds.
+        // A dark node counts only if it holds replicas.
         Some(Verdict::Dark(_)) => candidate.held == 0,
         _ => false,
     };
-    !is_out && need.requires.matches(candidate.labels)
+    !is_excluded && need.requires.matches(candidate.labels)
 }
 
-/// A candidate as the terms see it.
+/// A candidate together with the replica counts of its spread domains, as passed to the terms.
 #[derive(Debug)]
-pub(crate) struct Place<'c> {
+pub(crate) struct CandidateContext<'c> {
     candidate: &'c Candidate<'c>,
-    /// The replicas at its value of each label to spread over, in the policy's order; `None`
-    /// where it does not have the label. Looked up once for all terms.
-    pub here: [Option<Replicas>; SPREADS_MAX],
+    /// Replica count of the candidate's domain for each spread label, in the policy's order; `None` if the
+    /// candidate lacks the label. Looked up once for all terms.
+    pub domain_replicas: [Option<ReplicaCount>; SPREADS_MAX],
 }
 
-impl<'c> Deref for Place<'c> {
+impl<'c> Deref for CandidateContext<'c> {
     type Target = Candidate<'c>;
 
     fn deref(&self) -> &Candidate<'c> {
@@ -191,18 +194,18 @@ impl<'c> Deref for Place<'c> {
 }
 
 impl<'a> Choice<'a> {
-    /// Among these candidates. Where replicas are is taken from what they hold, so that
-    /// nodes which cannot take the slot belong among them too.
+    /// Prepares a decision among `candidates`. Replica counts are derived from the candidates, so they must
+    /// include nodes that hold replicas but cannot take the slot.
     pub fn new(need: Need<'a>, candidates: &'a [Candidate<'a>]) -> Self {
-        let domains = need.policy.spread.iter().map(|spread| Domains::of(spread, &need, candidates));
+        let domains = need.policy.spread.iter().map(|spread| Domains::count(spread, &need, candidates));
         Self { need, candidates, domains: domains.collect() }
     }
 
-    pub(crate) fn place<'c>(&self, candidate: &'c Candidate<'c>) -> Place<'c> {
-        let mut here = [None; SPREADS_MAX];
-        for (here, domains) in here.iter_mut().zip(&self.domains) {
-            *here = domains.at(candidate);
+    pub(crate) fn context_for<'c>(&self, candidate: &'c Candidate<'c>) -> CandidateContext<'c> {
+        let mut domain_replicas = [None; SPREADS_MAX];
+        for (domain_replicas, domains) in domain_replicas.iter_mut().zip(&self.domains) {
+            *domain_replicas = domains.replicas_for(candidate);
         }
-        Place { candidate, here }
+        CandidateContext { candidate, domain_replicas }
     }
 }

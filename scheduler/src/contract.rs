@@ -1,88 +1,91 @@
-//! What a workload promises for the time in which the mesh is in pieces: how long a holder
-//! that nobody hears keeps its slots, who stands in for it, and how long a holder goes on
-//! that hears most others no more. `docs/PARTITIONS.md` tells what follows in each situation.
+//! A workload's behaviour during a network partition: how long an unreachable holder keeps its slots, how it
+//! is replaced, and how long a holder that has lost contact with the majority keeps running.
+//! `docs/PARTITIONS.md` describes each situation.
 
 use minicbor::{Decode, Encode};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// The longest that may be said of either time.
+/// Maximum value of `lost_after_ms` and `stop_after_ms`.
 pub const CONTRACT_TIME_MAX: Duration = Duration::from_secs(30 * 24 * 3_600);
 
-/// A workload's own partition contract. The default is that of replicated work: who is held
-/// for dead is replaced at once, and nobody stops because it is cut off.
+/// A workload's partition contract. The default suits replicated work: a holder that is declared down is
+/// replaced immediately, and an isolated holder keeps running.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Encode, Decode, Serialize, Deserialize, JsonSchema)]
 #[cbor(map)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Contract {
-    /// A holder keeps its slots for so long after it was last counted as there, in milliseconds.
+    /// How long a holder keeps its slots after it was last considered present, in milliseconds.
     #[n(0)]
     pub lost_after_ms: u64,
-    /// A holder that has been without most of the mesh for so long ends what it runs, until it
-    /// sees most of it again; in milliseconds.
+    /// How long a holder may be cut off from the majority of the mesh before it stops its replicas, in
+    /// milliseconds. They stay stopped until it reaches the majority again.
     #[n(1)]
     pub stop_after_ms: Option<u64>,
-    /// Who takes slots of a holder that is away.
+    /// The policy for replacing an absent holder.
     #[n(2)]
     pub replace: Replace,
 }
 
-/// When a holder that is away is replaced.
+/// The policy for replacing an absent holder.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Encode, Decode, Serialize, Deserialize, JsonSchema)]
 #[cbor(index_only)]
 #[serde(rename_all = "kebab-case")]
 pub enum Replace {
-    /// Once it is lost, and not while it is out of reach as planned.
+    /// Replace the holder once it is lost, but not while it is unreachable as planned.
     #[n(0)]
     #[default]
     Lost,
-    /// Not at all: its slots wait for it.
+    /// Never replace the holder: its slots wait for it to return.
     #[n(1)]
     Never,
-    /// By one that stands in also while it is out of reach as planned, and gives the slot back.
+    /// Run a temporary surrogate, even while the holder is unreachable as planned. The surrogate gives the
+    /// slot back when the holder returns.
     #[n(2)]
     Surrogate,
 }
 
-/// How a holder is away.
+/// The reason why a holder is absent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Absence {
-    /// On scheduled links, and out of everybody's reach for so long, as planned.
+    /// The holder is on scheduled links and has been unreachable, as planned, for this long.
     Dark(Duration),
-    /// Held for dead for so long.
+    /// The holder has been considered down for this long.
     Lost(Duration),
-    /// Nobody knows it any more: its record expired, or its key was revoked.
+    /// The holder is no longer a member: its record expired, or its key was revoked.
     Forgotten,
 }
 
 impl Contract {
-    /// Whether a holder that is away keeps its slots for now.
+    /// Returns whether an absent holder still keeps its slots.
     pub fn keeps(&self, absence: Absence) -> bool {
-        let waits = |away: Duration| away < self.lost_after();
+        let is_within_grace = |absent_for: Duration| absent_for < self.lost_after();
         match absence {
-            Absence::Dark(away) => self.replace != Replace::Surrogate || waits(away),
-            Absence::Lost(away) => self.replace == Replace::Never || waits(away),
+            Absence::Dark(absent_for) => self.replace != Replace::Surrogate || is_within_grace(absent_for),
+            Absence::Lost(absent_for) => self.replace == Replace::Never || is_within_grace(absent_for),
             Absence::Forgotten => false,
         }
     }
 
-    /// Whether a holder that goes keeps its slots for any time, or gets them back.
+    /// Returns whether a lost holder keeps its slots for any length of time, or gets them back when it
+    /// returns.
     pub fn waits_at_all(&self) -> bool {
         self.replace == Replace::Surrogate || self.keeps(Absence::Lost(Duration::ZERO))
     }
 
-    /// How long a holder that is held for dead keeps its slots, where they do not wait for ever.
+    /// Returns how long a holder that is considered down keeps its slots, unless it is never replaced.
     pub fn lost_after(&self) -> Duration {
         Duration::from_millis(self.lost_after_ms)
     }
 
-    /// How long a holder goes on without most of the mesh.
+    /// Returns how long a holder keeps running while it is cut off from the majority of the mesh.
     pub fn stop_after(&self) -> Option<Duration> {
         self.stop_after_ms.map(Duration::from_millis)
     }
 
-    /// What is beyond its bound: what it is, and the most that is allowed, in milliseconds.
+    /// Checks the limits. If one is exceeded, returns a description of the value and its maximum in
+    /// milliseconds.
     pub fn beyond(&self) -> Option<(&'static str, u64)> {
         let max = CONTRACT_TIME_MAX.as_millis() as u64;
         let longest = self.lost_after_ms.max(self.stop_after_ms.unwrap_or(0));
@@ -96,9 +99,9 @@ mod tests {
 
     const MINUTE: Duration = Duration::from_secs(60);
 
-    /// The rows of `docs/PARTITIONS.md` that are about holders which others miss.
+    /// Covers the rows of `docs/PARTITIONS.md` about holders that other nodes cannot reach.
     #[test]
-    fn a_holder_that_is_away_keeps_its_slots_as_the_contract_says() {
+    fn absent_holder_keeps_its_slots_according_to_the_contract() {
         let contract = |replace, minutes: u64| Contract {
             lost_after_ms: minutes * 60_000,
             replace,

@@ -1,8 +1,8 @@
-//! What should run where, and who holds it: pure functions over a view.
+//! Placement decisions as pure functions: where each replica should run, and which node holds it.
 //!
-//! Nothing here knows records, links or time. A driver, the core or a simulator
-//! brings candidates and rivals; ranking and merging use integers only, so that
-//! every node that sees the same decides the same.
+//! This crate has no notion of records, links or time. A driver, the core or a simulator supplies the
+//! candidates and conflicting claims. Ranking and merging use only integers, so that all nodes with the same
+//! view reach the same decision.
 //!
 //! ```
 //! use orbweave_model::NodeId;

@@ -1,13 +1,13 @@
-//! Lots: slots of a large workload that are placed together, so that the work of placing it
-//! does not grow with its replicas.
+//! Groups the slots of a large workload into batches that are placed together, so that the cost of placement
+//! does not grow with the number of replicas.
 
-/// Lots of one workload, at most.
-const LOTS_MAX: u32 = 1_024;
+/// Maximum number of batches per workload.
+const BATCHES_MAX: u32 = 1_024;
 
-/// How many slots of a workload make a lot: one, until there are more than 1,024. A power of
-/// two, so that it seldom changes where people scale a workload.
+/// Returns the number of slots per batch, which is 1 for up to 1,024 replicas. It is a power of two, so that
+/// it rarely changes when a workload is scaled.
 pub fn size(replicas: u32) -> u32 {
-    replicas.div_ceil(LOTS_MAX).next_power_of_two()
+    replicas.div_ceil(BATCHES_MAX).next_power_of_two()
 }
 
 #[cfg(test)]
@@ -15,10 +15,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_workload_has_as_many_lots_as_slots_until_it_is_large() {
-        for (replicas, lot) in [(0, 1), (1, 1), (1_024, 1), (1_025, 2), (10_000, 16), (131_072, 128)] {
-            assert_eq!(size(replicas), lot, "{replicas}");
-            assert!(replicas.div_ceil(lot) <= LOTS_MAX);
+    fn batch_size_is_one_until_the_workload_is_large() {
+        for (replicas, batch_size) in [(0, 1), (1, 1), (1_024, 1), (1_025, 2), (10_000, 16), (131_072, 128)] {
+            assert_eq!(size(replicas), batch_size, "{replicas}");
+            assert!(replicas.div_ceil(batch_size) <= BATCHES_MAX);
         }
     }
 }

@@ -1,66 +1,65 @@
-//! What a workload says about where its replicas may and should be, beyond the labels
-//! and the resources that each of them needs.
+//! A workload's placement policy: the constraints and preferences beyond required labels and resources.
 
 use minicbor::{Decode, Encode};
 use orbweave_model::{NodeId, Selector, WorkloadName};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// Preferences of one workload.
+/// Maximum number of preferences per workload.
 pub const PREFERENCES_MAX: usize = 16;
-/// The weight of a preference.
+/// Maximum weight of a preference.
 pub const WEIGHT_MAX: u32 = 100;
-/// Labels over which the replicas of one workload are spread.
+/// Maximum number of labels over which a workload's replicas are spread.
 pub const SPREADS_MAX: usize = 4;
-/// Workloads that one workload keeps apart from.
+/// Maximum number of workloads in a policy's `apart_from`.
 pub const APART_MAX: usize = 16;
-/// Places that one workload shall be near.
+/// Maximum number of targets in a policy's `near`.
 pub const NEAR_MAX: usize = 4;
-/// What stands for the node itself where a label's key is expected.
+/// The pseudo label key that spreads replicas over individual nodes.
 pub const OVER_NODES: &str = "node";
 
-/// The wishes and rules of one workload. By default there is none.
+/// The placement preferences and constraints of one workload. The default has none.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Encode, Decode, Serialize, Deserialize)]
 #[cbor(map)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Policy {
-    /// Conditions that a place should meet.
+    /// Label conditions that a node should preferably meet.
     #[n(0)]
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub prefers: Vec<Preference>,
-    /// Over what its replicas are spread, the most important first.
+    /// The labels over which replicas are spread, most important first.
     #[n(1)]
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub spread: Vec<Spread>,
-    /// Workloads that no node may hold that holds this one.
+    /// Workloads that must not share a node with this workload.
     #[n(2)]
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub apart_from: Vec<WorkloadName>,
-    /// What its replicas shall be near.
+    /// Targets that the replicas should be near.
     #[n(3)]
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub near: Vec<Near>,
-    /// Whether there is one replica on each node that can take it, however many these are; see
-    /// [`Policy::on_each_node`].
+    /// Whether one replica runs on every eligible node, however many there are. See [`Policy::on_each_node`].
     #[n(4)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub each_node: Option<bool>,
 }
 
-/// Conditions that a place should meet, and how much that counts.
+/// A weighted label selector that a node should preferably match.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
 #[cbor(map)]
 #[serde(rename_all = "camelCase")]
 pub struct Preference {
-    /// The conditions.
+    /// The preferred labels.
     #[n(0)]
     pub wants: Selector,
-    /// From 1 to [`WEIGHT_MAX`]; the most of them counts as much as one replica less there.
+    /// The weight, from 1 to [`WEIGHT_MAX`]. The maximum weight offsets the penalty for one replica already
+    /// on the node.
     #[n(1)]
     pub weight: u32,
 }
 
-/// Replicas are spread over the values of a label, or over nodes.
+/// A rule that spreads replicas over the values of a label, or over nodes.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
 #[cbor(map)]
 #[serde(rename_all = "camelCase")]
@@ -68,38 +67,38 @@ pub struct Spread {
     /// The label's key, or [`OVER_NODES`].
     #[n(0)]
     pub over: String,
-    /// Replicas that one value may have.
+    /// Maximum number of replicas per label value.
     #[n(1)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub at_most: Option<u32>,
-    /// By how many replicas one value may be ahead of the one that has fewest.
+    /// Maximum difference in replica count between a label value and the value with the fewest replicas.
     #[n(2)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_skew: Option<u32>,
 }
 
-/// A place that replicas shall be near, by round trip.
+/// A target that replicas should be near, by round-trip time.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
 #[cbor(map)]
 #[serde(rename_all = "camelCase")]
 pub struct Near {
-    /// Near what.
+    /// The target.
     #[n(0)]
     pub to: Target,
-    /// The longest round trip, in milliseconds; without it nearer is better, and that is all.
+    /// Maximum round-trip time in milliseconds. If unset, nearer nodes are only preferred.
     #[n(1)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub within_ms: Option<u32>,
 }
 
-/// What replicas can be near.
+/// The target of a proximity rule.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Target {
-    /// This node.
+    /// A specific node.
     #[n(0)]
     Node(#[n(0)] NodeId),
-    /// The nearest node whose labels satisfy this.
+    /// The nearest node whose labels match the selector.
     #[n(1)]
     Labels(#[n(0)] Selector),
     /// The nearest node that runs this workload.
@@ -108,42 +107,45 @@ pub enum Target {
 }
 
 impl Policy {
-    /// One replica on each node that can take it. Who reads over `each_node` places no more
-    /// than one on a node either.
+    /// Returns a policy that places one replica on every eligible node. It includes a spread rule, so that
+    /// nodes that ignore `each_node` also place at most one replica per node.
     pub fn on_each_node() -> Self {
         let spread = vec![Spread { over: OVER_NODES.to_owned(), at_most: Some(1), max_skew: None }];
         Self { spread, each_node: Some(true), ..Self::default() }
     }
 
-    /// Whether there is one replica on each node.
+    /// Returns whether the policy places one replica on every node.
     pub fn is_on_each_node(&self) -> bool {
         self.each_node == Some(true)
     }
 
-    /// Whether nothing is said.
+    /// Returns whether the policy has no rules.
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }
 
-    /// The first bound that it passes: of what, and how many are allowed.
+    /// Checks the limits. Returns a description of the first value that is out of range, and its maximum.
     pub fn beyond(&self) -> Option<(&'static str, u64)> {
-        let weight = self.prefers.iter().any(|p| !(1..=WEIGHT_MAX).contains(&p.weight));
-        let one = |spread: &Spread| spread.over == OVER_NODES && spread.at_most == Some(1);
-        let several = self.is_on_each_node() && !self.spread.iter().any(one);
-        let none = self.spread.iter().any(|s| s.at_most == Some(0) || s.max_skew == Some(0));
-        let bounds = [
+        let has_invalid_weight = self.prefers.iter().any(|p| !(1..=WEIGHT_MAX).contains(&p.weight));
+        let is_one_per_node = |spread: &Spread| spread.over == OVER_NODES && spread.at_most == Some(1);
+        let allows_several_per_node = self.is_on_each_node() && !self.spread.iter().any(is_one_per_node);
+        let has_zero_limit = self.spread.iter().any(|s| s.at_most == Some(0) || s.max_skew == Some(0));
+        let limits = [
             (self.prefers.len() > PREFERENCES_MAX, "preferences", PREFERENCES_MAX as u64),
-            (weight, "as a preference's weight, or less than one,", u64::from(WEIGHT_MAX)),
+            (has_invalid_weight, "or less than 1 as a preference's weight", u64::from(WEIGHT_MAX)),
             (self.spread.len() > SPREADS_MAX, "labels to spread over", SPREADS_MAX as u64),
-            (none, "or less than one replica that a value may have,", u64::from(u32::MAX)),
-            (several, "replica on each node", 1),
+            (has_zero_limit, "or less than 1 as a spread rule's replica limit or skew", u64::from(u32::MAX)),
+            (allows_several_per_node, "replica on each node", 1),
             (self.apart_from.len() > APART_MAX, "workloads to keep apart from", APART_MAX as u64),
-            (self.near.len() > NEAR_MAX, "places to be near", NEAR_MAX as u64),
+            (self.near.len() > NEAR_MAX, "`near` targets", NEAR_MAX as u64),
         ];
-        bounds.into_iter().find(|(beyond, ..)| *beyond).map(|(_, what, max)| (what, max))
+        limits
+            .into_iter()
+            .find(|(is_exceeded, ..)| *is_exceeded)
+            .map(|(_, description, max)| (description, max))
     }
 
-    /// Whether a candidate must know of others to judge itself.
+    /// Returns whether evaluating a candidate requires the replica counts of other nodes.
     pub fn looks_around(&self) -> bool {
         self.spread.iter().any(|s| s.at_most.is_some() || s.max_skew.is_some())
     }

@@ -1,11 +1,10 @@
-//! What the workloads of one namespace may have in all, and which of their replicas that
-//! covers.
+//! Namespace quotas: limits on the total resources of a namespace's workloads, and the replicas that fit
+//! within them.
 //!
-//! A quota bounds what is wanted, not what happens to run: it is judged by the
-//! specifications alone, which every node knows, so that all who know the same come to the
-//! same answer, and nobody has to count. Whoever asked first is covered first. A workload
-//! that grows asks for what it has more at that moment and keeps its turn for the rest; so
-//! its growth takes nothing from others, nor theirs from it.
+//! A quota limits requested replicas, not running ones. It is evaluated from the specifications alone, which
+//! every node has, so nodes with the same view agree without counting usage. Requests are covered first come,
+//! first served. When a workload scales up, only the additional replicas count as a new request, so it
+//! neither displaces other workloads nor is displaced by them.
 //!
 //! ```
 //! use orbweave_model::Resources;
@@ -25,34 +24,33 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// An upper bound of each resource, over all replicas of a namespace; none where nothing is
-/// said.
+/// Limits on the total resources of all replicas in a namespace. `None` means unlimited.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Encode, Decode, Serialize, Deserialize, JsonSchema)]
 #[cbor(map)]
 #[serde(rename_all = "camelCase")]
 pub struct Bounds {
-    /// Thousandths of a core.
+    /// CPU limit, in thousandths of a core.
     #[n(0)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cpu_milli: Option<u64>,
-    /// Bytes of memory.
+    /// Memory limit, in bytes.
     #[n(1)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub memory_bytes: Option<u64>,
-    /// Replicas.
+    /// Maximum number of replicas.
     #[n(2)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub instances: Option<u64>,
-    /// Thousandths of an accelerator.
+    /// Accelerator limit, in thousandths of an accelerator.
     #[n(3)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub accelerator_milli: Option<u64>,
 }
 
-/// A resource that a quota bounds.
+/// A resource that a quota limits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Bounded {
-    /// Processor time.
+    /// CPU time.
     Cpu,
     /// Memory.
     Memory,
@@ -62,28 +60,29 @@ pub enum Bounded {
     Accelerator,
 }
 
-/// What a workload asks for.
+/// The resources that a workload requests.
 #[derive(Debug, Clone)]
 pub struct Demand<'a> {
-    /// The workload, for ties.
+    /// The workload's name, used to break ties.
     pub name: &'a str,
-    /// What one replica takes.
+    /// The resources that one replica needs.
     pub each: Resources,
-    /// How it grew: since when, in any unit, it wants so many replicas in all. In order.
+    /// The scale-up history in chronological order: pairs of a timestamp (in any unit) and the total number
+    /// of replicas requested since then.
     pub steps: Vec<(u64, u32)>,
 }
 
-/// How much of a workload its quota covers.
+/// The part of a workload that fits within its quota.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Covered {
-    /// Its first replicas, so many.
+    /// Number of replicas covered, starting from the first slot.
     pub replicas: u32,
-    /// What there was too little of for the rest, if there is a rest.
+    /// The resource that ran out, if some replicas are not covered.
     pub short_of: Option<Bounded>,
 }
 
-/// Which replicas a quota covers, for each demand in its order: the steps of all in the
-/// order of their time, then of names. Linear in the steps, apart from sorting them.
+/// Returns the covered replicas of each demand, in the order of `demands`. The steps of all demands are
+/// processed by time, then by name. Runs in time linear in the number of steps, apart from sorting them.
 pub fn cover(bounds: &Bounds, demands: &[Demand<'_>]) -> Vec<Covered> {
     let mut steps: Vec<(u64, &str, usize, u32)> = demands
         .iter()
@@ -92,14 +91,14 @@ pub fn cover(bounds: &Bounds, demands: &[Demand<'_>]) -> Vec<Covered> {
         .collect();
     steps.sort_unstable();
     let mut covered = vec![Covered::default(); demands.len()];
-    let mut left = *bounds;
+    let mut remaining = *bounds;
     for (_, _, i, upto) in steps {
-        let more = upto.saturating_sub(covered[i].replicas);
-        let (fits, scarce) = left.times(&demands[i].each);
-        let taken = fits.min(more);
-        left = left.less(&demands[i].each, taken);
-        covered[i].replicas += taken;
-        if taken < more {
+        let requested = upto.saturating_sub(covered[i].replicas);
+        let (fits, scarce) = remaining.replica_capacity(&demands[i].each);
+        let granted = fits.min(requested);
+        remaining = remaining.minus_replicas(&demands[i].each, granted);
+        covered[i].replicas += granted;
+        if granted < requested {
             covered[i].short_of = scarce;
         }
     }
@@ -107,30 +106,33 @@ pub fn cover(bounds: &Bounds, demands: &[Demand<'_>]) -> Vec<Covered> {
 }
 
 impl Bounds {
-    /// Each bound beside what one replica takes of it.
-    fn pairs(&self, each: &Resources) -> [(Bounded, Option<u64>, u64); 4] {
+    /// Pairs each limit with the amount that one replica needs.
+    fn limits_with_usage(&self, per_replica: &Resources) -> [(Bounded, Option<u64>, u64); 4] {
         [
-            (Bounded::Cpu, self.cpu_milli, u64::from(each.cpu_milli)),
-            (Bounded::Memory, self.memory_bytes, each.memory_bytes),
-            (Bounded::Instances, self.instances, u64::from(each.instances)),
-            (Bounded::Accelerator, self.accelerator_milli, u64::from(each.accelerator_milli)),
+            (Bounded::Cpu, self.cpu_milli, u64::from(per_replica.cpu_milli)),
+            (Bounded::Memory, self.memory_bytes, per_replica.memory_bytes),
+            (Bounded::Instances, self.instances, u64::from(per_replica.instances)),
+            (Bounded::Accelerator, self.accelerator_milli, u64::from(per_replica.accelerator_milli)),
         ]
     }
 
-    /// How many replicas fit, and what there is too little of for one more.
-    fn times(&self, each: &Resources) -> (u32, Option<Bounded>) {
-        let counts = self.pairs(each).into_iter().filter(|(.., each)| *each > 0);
-        let counts = counts.filter_map(|(what, bound, each)| Some((bound? / each, what)));
+    /// Returns how many replicas fit, and the resource that prevents one more.
+    fn replica_capacity(&self, per_replica: &Resources) -> (u32, Option<Bounded>) {
+        let counts =
+            self.limits_with_usage(per_replica).into_iter().filter(|(.., per_replica)| *per_replica > 0);
+        let counts =
+            counts.filter_map(|(resource, limit, per_replica)| Some((limit? / per_replica, resource)));
         let least = counts.min_by_key(|(count, _)| *count);
         let count = least.map_or(u64::MAX, |(count, _)| count);
-        (u32::try_from(count).unwrap_or(u32::MAX), least.map(|(_, what)| what))
+        (u32::try_from(count).unwrap_or(u32::MAX), least.map(|(_, resource)| resource))
     }
 
-    /// What is left after so many replicas.
-    fn less(&self, each: &Resources, count: u32) -> Self {
-        let [cpu, memory, instances, accelerator] = self.pairs(each).map(|(_, bound, each)| {
-            bound.map(|bound| bound.saturating_sub(each.saturating_mul(u64::from(count))))
-        });
+    /// Returns the limits that remain after subtracting `count` replicas.
+    fn minus_replicas(&self, per_replica: &Resources, count: u32) -> Self {
+        let [cpu, memory, instances, accelerator] =
+            self.limits_with_usage(per_replica).map(|(_, limit, per_replica)| {
+                limit.map(|limit| limit.saturating_sub(per_replica.saturating_mul(u64::from(count))))
+            });
         Self { cpu_milli: cpu, memory_bytes: memory, instances, accelerator_milli: accelerator }
     }
 }
@@ -152,12 +154,12 @@ mod tests {
     use proptest::prelude::*;
 
     fn demand(name: &str, cpu_milli: u32, steps: Vec<(u64, u32)>) -> Demand<'_> {
-        let each = Resources { cpu_milli, instances: 1, ..Resources::default() };
-        Demand { name, each, steps }
+        let per_replica = Resources { cpu_milli, instances: 1, ..Resources::default() };
+        Demand { name, each: per_replica, steps }
     }
 
     #[test]
-    fn what_is_short_is_named() {
+    fn exhausted_resource_is_reported() {
         let bounds = Bounds { cpu_milli: Some(250), instances: Some(9), ..Bounds::default() };
         let covered = cover(&bounds, &[demand("a", 100, vec![(0, 3)]), demand("b", 10, vec![(1, 5)])]);
         assert_eq!(covered[0], Covered { replicas: 2, short_of: Some(Bounded::Cpu) });
@@ -179,7 +181,7 @@ mod tests {
     }
 
     proptest! {
-        /// The bound is kept, and whoever asks later takes nothing from those before.
+        /// The limit holds, and a later demand never displaces an earlier one.
         #[test]
         fn a_later_demand_takes_nothing_away(all in demands(), cpu in 0u64..3_000, more in 1u32..5) {
             let bounds = Bounds { cpu_milli: Some(cpu), ..Bounds::default() };

@@ -1,16 +1,16 @@
-//! Who acts first for a slot: rendezvous hashing (Thaler and Ravishankar, 1998)
-//! over membership alone, so that nodes need not agree on load to agree on placers.
+//! Ranks the placers of a slot by rendezvous hashing (Thaler and Ravishankar, 1998). The ranking depends only
+//! on membership, so nodes agree on placers without agreeing on load.
 
 use orbweave_model::NodeId;
 
-/// How many of `nodes` come before `me` as placers of this slot. 0 acts at once.
+/// Returns how many of `nodes` rank before `me` as placers of this slot. Rank 0 acts immediately.
 pub fn rank_of(me: NodeId, workload: &str, slot: u32, nodes: impl Iterator<Item = NodeId>) -> usize {
     let key = slot_key(workload, slot);
     let mine = (weight(key, me), me);
     nodes.filter(|&node| node != me && (weight(key, node), node) > mine).count()
 }
 
-/// The first `n` placers of this slot, in order of rank.
+/// Returns the first `n` placers of this slot, in order of rank.
 pub fn placers(workload: &str, slot: u32, nodes: impl Iterator<Item = NodeId>, n: usize) -> Vec<NodeId> {
     let key = slot_key(workload, slot);
     let mut order: Vec<_> = nodes.map(|node| (weight(key, node), node)).collect();
@@ -18,8 +18,9 @@ pub fn placers(workload: &str, slot: u32, nodes: impl Iterator<Item = NodeId>, n
     order.into_iter().take(n).map(|(_, node)| node).collect()
 }
 
-/// Whether `me`, which fits, is among the first `n` placers of those that fit. Only who
-/// comes before `me` is asked, and no more of them than it takes: few, on average.
+/// Returns whether `me`, which is assumed to fit, is among the first `n` placers that fit. `fits` is called
+/// only for nodes that rank before `me`, and only until the result is known, which takes few calls on
+/// average.
 pub fn is_placer(
     me: NodeId,
     workload: &str,
@@ -34,17 +35,17 @@ pub fn is_placer(
     before.take(n).count() < n
 }
 
-/// A slot's own numbers, which every node computes alike.
+/// The rendezvous hashing key of a slot, which is the same on every node.
 #[derive(Debug, Clone, Copy)]
 pub struct SlotKey(u64);
 
 impl SlotKey {
-    /// The key of a slot.
+    /// Computes the key of a slot.
     pub fn new(workload: &str, slot: u32) -> Self {
         Self(slot_key(workload, slot))
     }
 
-    /// A number of this slot and a node; breaks ties between equals.
+    /// Returns the rendezvous weight of `node` for this slot, used to break ties.
     pub fn weight(self, node: NodeId) -> u64 {
         weight(self.0, node)
     }
@@ -92,12 +93,12 @@ mod tests {
     }
 
     #[test]
-    fn a_placer_is_who_is_among_the_first_that_fit() {
+    fn is_placer_selects_the_first_nodes_that_fit() {
         let fits = |node: NodeId| !node.0[0].is_multiple_of(3);
         for slot in 0..50 {
             let first = placers("w", slot, nodes(40).filter(|&n| fits(n)), 2);
-            let said = nodes(40).filter(|&n| fits(n) && is_placer(n, "w", slot, nodes(40), 2, fits));
-            assert_eq!(said.collect::<std::collections::BTreeSet<_>>(), first.into_iter().collect());
+            let selected = nodes(40).filter(|&n| fits(n) && is_placer(n, "w", slot, nodes(40), 2, fits));
+            assert_eq!(selected.collect::<std::collections::BTreeSet<_>>(), first.into_iter().collect());
         }
     }
 

@@ -1,38 +1,38 @@
-//! Who keeps a slot that several nodes claim. Claims are never erased: the view
-//! picks one, by epoch, score and id, and never by clock.
+//! Resolves conflicting claims on a slot. Claims are never erased: each node's view selects the winner by
+//! epoch, score and node ID, never by clock time.
 
 use minicbor::{Decode, Encode};
 use orbweave_model::NodeId;
 use serde::{Deserialize, Serialize};
 
-/// How far a holder is with a slot.
+/// The lifecycle phase of a holder's replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Encode, Decode, Serialize, Deserialize)]
 #[cbor(index_only)]
 pub enum Phase {
-    /// Fetches, compiles or starts.
+    /// The replica is being fetched, compiled or started.
     #[n(0)]
     Preparing,
-    /// Answers.
+    /// The replica is serving requests.
     #[n(1)]
     Running,
-    /// Answers what it has taken on, and nothing new.
+    /// The replica is finishing its requests and accepts no new ones.
     #[n(2)]
     Draining,
 }
 
-/// Which of several holders keeps a slot when a partition has healed.
+/// The policy that decides which of several holders keeps a slot after a partition heals.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Encode, Decode, Serialize, Deserialize)]
 #[cbor(index_only)]
 #[serde(rename_all = "kebab-case")]
 pub enum Reconcile {
-    /// The one that claimed last: it surely runs where the mesh goes on.
+    /// The most recent claim wins, because its replica is certain to run in the active part of the mesh.
     #[n(0)]
     #[default]
     KeepNewest,
-    /// The one that claimed first.
+    /// The earliest claim wins.
     #[n(1)]
     KeepOriginal,
-    /// The one that was the better place when it claimed.
+    /// The claim with the best placement score at the time of claiming wins.
     #[n(2)]
     BestScore,
 }
@@ -42,20 +42,20 @@ pub enum Reconcile {
 pub struct Holding {
     /// The claimant.
     pub holder: NodeId,
-    /// Orders claims; one more than the highest that the claimant had seen.
+    /// Orders the claims on a slot: one more than the highest epoch that the claimant had seen.
     pub epoch: u64,
-    /// How far it is.
+    /// The lifecycle phase of the claimant's replica.
     pub phase: Phase,
-    /// Its score, frozen in the claim.
+    /// The claimant's placement score at the time of the claim.
     pub score: i64,
-    /// Whether the slot should be elsewhere: its node is drained, say.
+    /// Whether the slot should move to another node, for example because this node is drained.
     pub yields: bool,
 }
 
-/// The claim that keeps the slot: one that drains only if all drain, and else one that
-/// yields only if all yield.
-pub fn keeper<'a>(rule: Reconcile, rivals: impl IntoIterator<Item = &'a Holding>) -> Option<&'a Holding> {
-    rivals.into_iter().max_by_key(|h| {
+/// Returns the winning claim. A draining claim wins only if all claims are draining. Among the rest, a
+/// yielding claim wins only if all are yielding.
+pub fn keeper<'a>(rule: Reconcile, claims: impl IntoIterator<Item = &'a Holding>) -> Option<&'a Holding> {
+    claims.into_iter().max_by_key(|h| {
         let stays = (h.phase != Phase::Draining, !h.yields);
         let epoch = i128::from(h.epoch);
         let score = i128::from(h.score);
@@ -76,32 +76,32 @@ mod tests {
     }
 
     #[test]
-    fn every_order_of_rivals_has_the_same_keeper() {
+    fn winner_does_not_depend_on_the_order_of_claims() {
         use Phase::*;
-        let mut rivals =
+        let mut claims =
             [holding(1, 1, 50, Running), holding(2, 2, 10, Preparing), holding(3, 2, 10, Running)];
         for rule in [Reconcile::KeepNewest, Reconcile::KeepOriginal, Reconcile::BestScore] {
-            let first = keeper(rule, &rivals).copied();
-            for turn in 0..rivals.len() {
-                rivals.rotate_left(1);
-                rivals.swap(0, turn);
-                assert_eq!(keeper(rule, &rivals).copied(), first);
+            let first = keeper(rule, &claims).copied();
+            for i in 0..claims.len() {
+                claims.rotate_left(1);
+                claims.swap(0, i);
+                assert_eq!(keeper(rule, &claims).copied(), first);
             }
         }
-        assert_eq!(keeper(Reconcile::KeepNewest, &rivals).unwrap().holder, NodeId([3; 32]));
-        assert_eq!(keeper(Reconcile::KeepOriginal, &rivals).unwrap().holder, NodeId([1; 32]));
-        assert_eq!(keeper(Reconcile::BestScore, &rivals).unwrap().holder, NodeId([1; 32]));
+        assert_eq!(keeper(Reconcile::KeepNewest, &claims).unwrap().holder, NodeId([3; 32]));
+        assert_eq!(keeper(Reconcile::KeepOriginal, &claims).unwrap().holder, NodeId([1; 32]));
+        assert_eq!(keeper(Reconcile::BestScore, &claims).unwrap().holder, NodeId([1; 32]));
     }
 
     #[test]
-    fn one_that_drains_keeps_a_slot_only_when_all_drain() {
-        let rivals = [holding(1, 9, 0, Phase::Draining), holding(2, 1, 0, Phase::Running)];
-        assert_eq!(keeper(Reconcile::KeepNewest, &rivals).unwrap().holder, NodeId([2; 32]));
-        assert_eq!(keeper(Reconcile::KeepNewest, &rivals[..1]).unwrap().holder, NodeId([1; 32]));
+    fn draining_claim_wins_only_if_all_are_draining() {
+        let claims = [holding(1, 9, 0, Phase::Draining), holding(2, 1, 0, Phase::Running)];
+        assert_eq!(keeper(Reconcile::KeepNewest, &claims).unwrap().holder, NodeId([2; 32]));
+        assert_eq!(keeper(Reconcile::KeepNewest, &claims[..1]).unwrap().holder, NodeId([1; 32]));
     }
 
     #[test]
-    fn one_that_yields_gives_way_by_every_rule_but_not_to_one_that_drains() {
+    fn yielding_claim_loses_under_every_rule_except_to_a_draining_claim() {
         let yielding = Holding { yields: true, ..holding(1, 1, 90, Phase::Running) };
         let other = holding(2, 2, 10, Phase::Preparing);
         for rule in [Reconcile::KeepNewest, Reconcile::KeepOriginal, Reconcile::BestScore] {
@@ -109,8 +109,8 @@ mod tests {
             let draining = Holding { phase: Phase::Draining, ..other };
             assert_eq!(keeper(rule, &[yielding, draining]).unwrap().holder, yielding.holder);
             let both = Holding { yields: true, ..other };
-            let keeper = keeper(rule, &[yielding, both]).unwrap().holder;
-            assert_eq!(keeper == other.holder, rule == Reconcile::KeepNewest, "{rule:?}");
+            let winner = keeper(rule, &[yielding, both]).unwrap().holder;
+            assert_eq!(winner == other.holder, rule == Reconcile::KeepNewest, "{rule:?}");
         }
     }
 }

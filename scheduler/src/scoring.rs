@@ -1,81 +1,84 @@
 //! Applies the [terms](crate::term) to the candidates of a [`Choice`], and picks the best candidate.
 
-use crate::candidate::{Candidate, Choice, Place, SCORED_MAX};
+use crate::candidate::{Candidate, CandidateContext, Choice, SCORED_MAX};
 use crate::rank::SlotKey;
-use crate::term::{self, Share, Term, Weigh};
+use crate::term::{self, Scoring, Share, Term};
 use crate::verdict::Verdict;
 use orbweave_model::NodeId;
 use rand::{Rng, RngExt};
 
 impl<'a> Choice<'a> {
-    /// Whether a candidate can take the slot, and if not, the first reason.
+    /// Returns `Verdict::Fits` if the candidate can take the slot, and otherwise the first reason why it
+    /// cannot.
     pub fn judge(&self, candidate: &Candidate) -> Verdict {
-        let place = self.place(candidate);
+        let place = self.context_for(candidate);
         let refuses = |term: &&Term| term.fits.is_some_and(|fits| !fits(self, &place));
         term::ALL.iter().find(refuses).map_or(Verdict::Fits, |term| (term.verdict)(self, &place))
     }
 
-    /// What counts for and against a candidate; the sum is its score.
+    /// Returns each term's non-zero contribution to the candidate's score.
     pub fn shares(&self, candidate: &Candidate) -> Vec<Share> {
-        let place = self.place(candidate);
-        let value = |term: &Term| match term.weigh {
-            Weigh::Never => 0,
-            Weigh::Alone(weigh) => weigh(self, candidate),
-            Weigh::Among(weigh) => weigh(self, &place),
+        let place = self.context_for(candidate);
+        let value = |term: &Term| match term.scoring {
+            Scoring::Unscored => 0,
+            Scoring::ByNode(weigh) => weigh(self, candidate),
+            Scoring::ByReplicas(weigh) => weigh(self, &place),
         };
         let share = |term: &Term| Share { name: term.name, value: value(term) };
         term::ALL.iter().map(share).filter(|share| share.value != 0).collect()
     }
 
-    fn fits(&self, place: &Place) -> bool {
+    fn fits(&self, place: &CandidateContext) -> bool {
         term::ALL.iter().all(|term| term.fits.is_none_or(|fits| fits(self, place)))
     }
 
-    /// What the node alone counts.
-    fn weigh_alone(&self, candidate: &Candidate) -> i64 {
-        let alone =
-            |term: &Term| if let Weigh::Alone(weigh) = term.weigh { weigh(self, candidate) } else { 0 };
-        term::ALL.iter().map(alone).fold(0, i64::saturating_add)
+    /// Returns the part of the score that depends only on the node itself.
+    fn node_score(&self, candidate: &Candidate) -> i64 {
+        let term_score =
+            |term: &Term| if let Scoring::ByNode(weigh) = term.scoring { weigh(self, candidate) } else { 0 };
+        term::ALL.iter().map(term_score).fold(0, i64::saturating_add)
     }
 
-    /// What it counts where the workload's other replicas are: never more than 0.
-    fn weigh_among(&self, place: &Place) -> i64 {
-        let among = |term: &Term| if let Weigh::Among(weigh) = term.weigh { weigh(self, place) } else { 0 };
-        term::ALL.iter().map(among).fold(0, i64::saturating_add)
+    /// Returns the part of the score that depends on the workload's other replicas. It is never positive.
+    fn spread_score(&self, place: &CandidateContext) -> i64 {
+        let term_score =
+            |term: &Term| if let Scoring::ByReplicas(weigh) = term.scoring { weigh(self, place) } else { 0 };
+        term::ALL.iter().map(term_score).fold(0, i64::saturating_add)
     }
 
-    fn weigh(&self, place: &Place) -> i64 {
-        self.weigh_alone(place).saturating_add(self.weigh_among(place))
+    fn total_score(&self, place: &CandidateContext) -> i64 {
+        self.node_score(place).saturating_add(self.spread_score(place))
     }
 
-    /// How good a place a candidate is, whether or not it can take the slot.
+    /// Returns the candidate's score, whether or not it can take the slot.
     pub fn score(&self, candidate: &Candidate) -> i64 {
-        self.weigh(&self.place(candidate))
+        self.total_score(&self.context_for(candidate))
     }
 
-    /// The same. `None` if it cannot take the slot.
+    /// Returns the candidate's score, or `None` if it cannot take the slot.
     pub fn score_if_fits(&self, candidate: &Candidate) -> Option<i64> {
-        let place = self.place(candidate);
-        self.fits(&place).then(|| self.weigh(&place))
+        let place = self.context_for(candidate);
+        self.fits(&place).then(|| self.total_score(&place))
     }
 
-    /// The best place for the slot, and its score: of candidates that are drawn by `rng` until
-    /// [`SCORED_MAX`] of them fit, or of all; ties go by rendezvous.
+    /// Returns the best node for the slot, and its score. Candidates are sampled with `rng` until
+    /// [`SCORED_MAX`] of them fit; with `near` targets, all are considered. Ties are broken by rendezvous
+    /// hashing.
     pub fn best(&self, rng: &mut impl Rng) -> Option<(NodeId, i64)> {
         let key = SlotKey::new(self.need.workload, self.need.slot);
         let rank = |score: i64, node: NodeId| (score, key.weight(node), node);
         let best = if self.need.policy.near.is_empty() {
-            let fitting = self.drawn(rng).filter_map(|c| Some(rank(self.score_if_fits(c)?, c.node)));
+            let fitting = self.shuffled(rng).filter_map(|c| Some(rank(self.score_if_fits(c)?, c.node)));
             fitting.take(SCORED_MAX).max()
         } else {
-            // After the first few hardly any is better, and only that one must fit.
+            // Few candidates beat the best so far, so check constraints only for those that do.
             self.candidates.iter().fold(None, |best: Option<(i64, u64, NodeId)>, candidate| {
-                let alone = self.weigh_alone(candidate);
-                if best.is_some_and(|(most, ..)| alone < most) {
+                let base_score = self.node_score(candidate);
+                if best.is_some_and(|(best_score, ..)| base_score < best_score) {
                     return best;
                 }
-                let place = self.place(candidate);
-                let score = alone.saturating_add(self.weigh_among(&place));
+                let place = self.context_for(candidate);
+                let score = base_score.saturating_add(self.spread_score(&place));
                 let this = Some(rank(score, candidate.node));
                 if this > best && self.fits(&place) { this } else { best }
             })
@@ -83,8 +86,8 @@ impl<'a> Choice<'a> {
         best.map(|(score, _, node)| (node, score))
     }
 
-    /// All candidates, in an order that is drawn as they are taken.
-    fn drawn(&self, rng: &mut impl Rng) -> impl Iterator<Item = &'a Candidate<'a>> {
+    /// Returns all candidates in random order, shuffling lazily.
+    fn shuffled(&self, rng: &mut impl Rng) -> impl Iterator<Item = &'a Candidate<'a>> {
         let mut order: Vec<&Candidate<'a>> = self.candidates.iter().collect();
         (0..order.len()).map(move |i| {
             let j = rng.random_range(i..order.len());
@@ -105,7 +108,7 @@ mod tests {
     use rand_chacha::ChaCha8Rng;
 
     proptest! {
-        /// Most places are never looked up among the replicas: none of them is the best.
+        /// Skipping the spread lookup for most candidates must never skip the best one.
         #[test]
         fn near_something_the_best_of_all_that_fit_is_found(
             nodes in proptest::collection::vec((0..3_usize, 0..3_u32, 0..4_u32, any::<bool>()), 1..40),

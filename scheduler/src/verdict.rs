@@ -1,112 +1,113 @@
-//! Whether a node can take a slot, and why not: what candidates answer, and people read.
+//! The result of checking whether a node can take a slot. Candidates send it in response to an offer, and it
+//! is shown to users.
 
 use minicbor::{Decode, Encode};
 use orbweave_model::Wall;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// Whether a node can take a slot, and why not. A reader of an earlier version takes an
-/// answer with a later reason for none, and asks the next node.
+/// Whether a node can take a slot and, if not, the reason. An older node ignores a response with a reason
+/// that it does not recognize, and tries the next candidate.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Verdict {
-    /// It can.
+    /// The node can take the slot.
     #[n(0)]
     Fits,
-    /// A condition over its labels does not hold.
+    /// The node's labels do not satisfy this condition.
     #[n(1)]
     Label(#[n(0)] String),
-    /// Not enough processor time, in thousandths of a core.
+    /// Not enough CPU: the required and free amounts, in thousandths of a core.
     #[n(2)]
     Cpu(#[n(0)] u32, #[n(1)] u32),
-    /// Not enough memory, in bytes.
+    /// Not enough memory: the required and free amounts, in bytes.
     #[n(3)]
     Memory(#[n(0)] u64, #[n(1)] u64),
-    /// No instance left.
+    /// The node has no capacity for another replica.
     #[n(4)]
     Instances,
-    /// The workload failed there and backs off.
+    /// The workload failed on the node, which is backing off.
     #[n(5)]
     BackingOff,
-    /// The node holds more of this workload than the placer knew: its view is stale.
+    /// The placer's view is stale: the node holds more replicas of this workload than the placer expected.
     #[n(6)]
     StaleView,
-    /// The node does not know this generation of the workload yet.
+    /// The node has not received this generation of the workload yet.
     #[n(7)]
     Unknown,
-    /// The release does not pass the node's own verification.
+    /// The release failed the node's own verification.
     #[n(8)]
     Release(#[n(0)] String),
-    /// The node leaves or drains.
+    /// The node is leaving or draining.
     #[n(9)]
     Leaving,
-    /// Not enough of accelerators, in thousandths of one.
+    /// Not enough accelerator capacity: the required and free amounts, in thousandths of an accelerator.
     #[n(10)]
     Accelerator(#[n(0)] u32, #[n(1)] u32),
-    /// The node grants no guest this interface.
+    /// The node denies this interface to all guests.
     #[n(11)]
     Capability(#[n(0)] String),
-    /// It holds a workload that this one keeps apart from.
+    /// The node holds this workload, which must not share a node with the one being placed.
     #[n(12)]
     Apart(#[n(0)] String),
-    /// Its value of a label has as many replicas as it may: key, value, replicas.
+    /// The node's spread domain has reached its replica limit: label key, label value, limit.
     #[n(13)]
     Crowded(#[n(0)] String, #[n(1)] String, #[n(2)] u32),
-    /// Its value of a label would be too far ahead of another: key, value, allowed lead.
+    /// The node's spread domain would exceed the maximum skew: label key, label value, maximum skew.
     #[n(14)]
     Skewed(#[n(0)] String, #[n(1)] String, #[n(2)] u32),
-    /// It does not have the label over which replicas are spread.
+    /// The node lacks the label over which replicas are spread.
     #[n(15)]
     NoDomain(#[n(0)] String),
-    /// It is farther from something than it may be: from what, the round trip in
-    /// microseconds where one is known, and the longest one in milliseconds.
+    /// The node is too far from a `near` target: the target, the round-trip time in microseconds if known,
+    /// and the limit in milliseconds.
     #[n(16)]
     TooFar(#[n(0)] String, #[n(1)] Option<u32>, #[n(2)] u32),
-    /// There is no link to it.
+    /// The placer has no link to the node.
     #[n(17)]
     Unreachable,
-    /// It is on scheduled links and out of reach, until then (milliseconds since 1970)
-    /// where a contact is known.
+    /// The node is on scheduled links and currently unreachable. Contains the start of the next contact, if
+    /// known, in milliseconds since the Unix epoch.
     #[n(18)]
     Dark(#[n(0)] Option<u64>),
-    /// It is not alive.
+    /// The node is not alive.
     #[n(19)]
     Gone,
-    /// People took it out of service.
+    /// An operator has cordoned the node.
     #[n(20)]
     Cordoned,
     /// The quota of this namespace does not cover the slot.
     #[n(21)]
     Quota(#[n(0)] String),
-    /// Not enough left of its budget of power, in thousandths of a watt.
+    /// Not enough power budget: the required and free amounts, in milliwatts.
     #[n(22)]
     Power(#[n(0)] u32, #[n(1)] u32),
-    /// It sees too few of its zone to start what ends in a partition.
+    /// The node reaches too few members of its zone to start a workload that must stop during a partition.
     #[n(23)]
     CutOff,
-    /// An instance of the slot that it gave up is still ending.
+    /// An earlier replica in this slot, which the node gave up, is still stopping.
     #[n(24)]
     Draining,
 }
 
-/// One reason why nodes do not take a slot, and how many they are.
+/// A reason why nodes cannot take a slot, and the number of nodes that it applies to.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Reason {
-    /// The reason; where it is a shortage, the smallest of them.
+    /// The reason. For a shortage, this is the verdict of the node with the smallest shortfall.
     pub verdict: Verdict,
-    /// The nodes.
+    /// The number of nodes.
     pub nodes: usize,
 }
 
 impl Reason {
-    /// The reasons of many nodes, the most frequent first.
+    /// Groups the verdicts of many nodes by reason, most frequent first.
     pub fn of<'a>(verdicts: impl IntoIterator<Item = &'a Verdict>) -> Vec<Reason> {
         let mut reasons: Vec<Reason> = Vec::new();
         for verdict in verdicts {
-            match reasons.iter_mut().find(|reason| reason.verdict.is_like(verdict)) {
+            match reasons.iter_mut().find(|reason| reason.verdict.has_same_reason(verdict)) {
                 Some(reason) => {
                     reason.nodes += 1;
-                    if verdict.shortage() < reason.verdict.shortage() {
+                    if verdict.shortfall() < reason.verdict.shortfall() {
                         reason.verdict = verdict.clone();
                     }
                 }
@@ -119,8 +120,8 @@ impl Reason {
 }
 
 impl Verdict {
-    /// Whether two differ by nothing but what a node has.
-    fn is_like(&self, other: &Verdict) -> bool {
+    /// Returns whether two verdicts have the same reason, ignoring node-specific amounts.
+    fn has_same_reason(&self, other: &Verdict) -> bool {
         use Verdict::*;
         match (self, other) {
             (Cpu(..), Cpu(..)) | (Memory(..), Memory(..)) => true,
@@ -131,8 +132,8 @@ impl Verdict {
         }
     }
 
-    /// By how much a place falls short, to be compared with others of its kind.
-    fn shortage(&self) -> u64 {
+    /// Returns how far the node falls short, for comparison with verdicts of the same kind.
+    fn shortfall(&self) -> u64 {
         match self {
             Verdict::Cpu(need, free) | Verdict::Accelerator(need, free) | Verdict::Power(need, free) => {
                 u64::from(need.saturating_sub(*free))
@@ -145,7 +146,7 @@ impl Verdict {
     }
 }
 
-fn milliseconds(us: u32) -> String {
+fn format_as_ms(us: u32) -> String {
     match us {
         0..100_000 => format!("{}.{}", us / 1_000, us % 1_000 / 100),
         _ => (us / 1_000).to_string(),
@@ -161,45 +162,49 @@ impl fmt::Display for Verdict {
             Verdict::Memory(need, free) => {
                 write!(f, "needs {} MiB of memory, {} MiB are free", need >> 20, free >> 20)
             }
-            Verdict::Instances => f.write_str("has no instance left"),
-            Verdict::BackingOff => f.write_str("backs off after a failure of this workload"),
-            Verdict::StaleView => f.write_str("holds more of this workload than the placer knew"),
-            Verdict::Unknown => f.write_str("does not know this generation yet"),
-            Verdict::Release(why) => write!(f, "refuses the release: {why}"),
+            Verdict::Instances => f.write_str("has no capacity for another replica"),
+            Verdict::BackingOff => f.write_str("is backing off after a failure of this workload"),
+            Verdict::StaleView => {
+                f.write_str("holds more replicas of this workload than the placer expected")
+            }
+            Verdict::Unknown => f.write_str("has not received this generation yet"),
+            Verdict::Release(reason) => write!(f, "refuses the release: {reason}"),
             Verdict::Leaving => f.write_str("is leaving"),
             Verdict::Accelerator(_, 0) => f.write_str("has no accelerator free"),
             Verdict::Accelerator(need, free) => {
                 write!(f, "needs {need}m of an accelerator, {free}m are free")
             }
             Verdict::Power(need, free) => write!(f, "needs {need} mW of power, {free} mW are free"),
-            Verdict::Capability(import) => write!(f, "grants no guest `{import}`"),
-            Verdict::Apart(workload) => write!(f, "holds {workload}, which this workload keeps apart from"),
-            Verdict::Crowded(over, value, 1) => {
-                write!(f, "{over}={value} has a replica, and may have no other")
+            Verdict::Capability(import) => write!(f, "denies guests access to `{import}`"),
+            Verdict::Apart(workload) => {
+                write!(f, "holds {workload}, which must not share a node with this workload")
             }
-            Verdict::Crowded(over, value, most) => {
-                write!(f, "{over}={value} has {most} replicas, and may have no more")
+            Verdict::Crowded(over, value, 1) => {
+                write!(f, "{over}={value} has reached its limit of 1 replica")
+            }
+            Verdict::Crowded(over, value, limit) => {
+                write!(f, "{over}={value} has reached its limit of {limit} replicas")
             }
             Verdict::Skewed(over, value, skew) => {
-                write!(f, "{over}={value} would be more than {skew} ahead of another {over}")
+                write!(f, "{over}={value} would exceed the maximum skew of {skew} relative to another {over}")
             }
             Verdict::NoDomain(over) => write!(f, "has no label `{over}`, over which replicas are spread"),
-            Verdict::TooFar(target, Some(rtt), most) => {
-                write!(f, "is {} ms from {target}, where {most} ms are allowed", milliseconds(*rtt))
+            Verdict::TooFar(target, Some(rtt), limit) => {
+                write!(f, "is {} ms from {target}, but the limit is {limit} ms", format_as_ms(*rtt))
             }
-            Verdict::TooFar(target, None, _) => write!(f, "knows no way to {target}"),
-            Verdict::Unreachable => f.write_str("has no link to the node that places"),
-            Verdict::Cordoned => f.write_str("is cordoned, and takes nothing new"),
+            Verdict::TooFar(target, None, _) => write!(f, "has no path to {target}"),
+            Verdict::Unreachable => f.write_str("has no link to the placer"),
+            Verdict::Cordoned => f.write_str("is cordoned and accepts no new work"),
             Verdict::Quota(namespace) => {
-                write!(f, "knows that the quota of namespace {namespace} is used up")
+                write!(f, "reports that the quota of namespace {namespace} is exhausted")
             }
             Verdict::Gone => f.write_str("is not alive"),
             Verdict::CutOff => {
-                f.write_str("does not see most of its zone, and must not run this workload then")
+                f.write_str("cannot reach a majority of its zone, which this workload requires")
             }
-            Verdict::Draining => f.write_str("still ends an earlier instance of this replica"),
-            Verdict::Dark(None) => f.write_str("is out of reach, and no contact is known"),
-            Verdict::Dark(Some(until)) => write!(f, "is out of reach until {} UTC", Wall(*until)),
+            Verdict::Draining => f.write_str("is still stopping an earlier instance of this replica"),
+            Verdict::Dark(None) => f.write_str("is unreachable, with no known upcoming contact"),
+            Verdict::Dark(Some(until)) => write!(f, "is unreachable until {} UTC", Wall(*until)),
         }
     }
 }
@@ -209,7 +214,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reasons_are_counted_and_a_shortage_is_told_where_it_is_smallest() {
+    fn reasons_are_counted_and_report_the_smallest_shortfall() {
         let verdicts = [
             Verdict::Cpu(4_000, 500),
             Verdict::Label("tier=edge".into()),
@@ -224,8 +229,8 @@ mod tests {
     }
 
     #[test]
-    fn a_dark_node_says_until_when() {
+    fn dark_verdict_shows_the_next_contact() {
         let until = Verdict::Dark(Some(1_764_120_034_567));
-        assert_eq!(until.to_string(), "is out of reach until 2025-11-26 01:20:34 UTC");
+        assert_eq!(until.to_string(), "is unreachable until 2025-11-26 01:20:34 UTC");
     }
 }

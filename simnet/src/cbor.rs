@@ -1,34 +1,34 @@
-//! Walks over CBOR without knowing what it means: to look into frames whose layout is
-//! their protocol's own business, and to lie in them without breaking them.
+//! A schema-less CBOR tokenizer. Used to inspect frames whose layout is private to their protocol, and to
+//! falsify their content while keeping them well-formed.
 
 use std::ops::Range;
 
-/// Byte strings that are shorter are no record: a signature alone takes most of it.
+/// Minimum length of a byte string that may be a record. The signature alone takes most of this.
 pub(crate) const RECORD_BYTES_MIN: usize = 100;
 
-/// One item's head, and its bytes if it is a string.
+/// The head of a CBOR item, and its content if it is a string.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Token {
-    /// 0 is a number, 2 bytes, 3 text, 4 an array, 5 a map.
+    /// CBOR major type: 0 is an unsigned integer, 2 bytes, 3 text, 4 an array, 5 a map.
     pub major: u8,
-    /// Where the head's argument lies; empty if it is part of the first byte.
+    /// Byte range of the head's argument; empty if the argument is encoded in the first byte.
     pub argument: Range<usize>,
-    /// Where the string lies.
+    /// Byte range of the string's content.
     pub content: Range<usize>,
 }
 
-/// The items of some CBOR in order, those within arrays and maps among them, up to
-/// where it stops to be CBOR. What lies within byte strings is not looked at.
+/// Iterates over all CBOR items in order, including those nested in arrays and maps, until the input ends or
+/// is invalid. The content of byte strings is not parsed.
 pub(crate) fn tokens(bytes: &[u8]) -> impl Iterator<Item = Token> + '_ {
     let mut at = 0;
     std::iter::from_fn(move || {
-        let token = token(bytes, at)?;
+        let token = parse_token(bytes, at)?;
         at = token.content.end;
         Some(token)
     })
 }
 
-fn token(bytes: &[u8], at: usize) -> Option<Token> {
+fn parse_token(bytes: &[u8], at: usize) -> Option<Token> {
     let first = *bytes.get(at)?;
     let (major, short) = (first >> 5, first & 31);
     let width = match short {
@@ -37,10 +37,10 @@ fn token(bytes: &[u8], at: usize) -> Option<Token> {
         _ => return None,
     };
     let argument = at + 1..at + 1 + width;
-    let said = bytes.get(argument.clone())?;
+    let argument_bytes = bytes.get(argument.clone())?;
     let value = match width {
         0 => u64::from(short),
-        _ => said.iter().fold(0, |value, byte| value << 8 | u64::from(*byte)),
+        _ => argument_bytes.iter().fold(0, |value, byte| value << 8 | u64::from(*byte)),
     };
     let length = if matches!(major, 2 | 3) && short != 31 { usize::try_from(value).ok()? } else { 0 };
     let content = argument.end..argument.end.checked_add(length)?;
@@ -53,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn strings_are_found_wherever_they_lie() {
+    fn nested_strings_are_found() {
         // [1, {0: h'aabb'}, "x", 1000]
         let bytes = [0x84, 1, 0xa1, 0, 0x42, 0xaa, 0xbb, 0x61, b'x', 0x19, 3, 0xe8];
         let all: Vec<Token> = tokens(&bytes).collect();

@@ -1,4 +1,4 @@
-//! A host's two clocks, and how they are off.
+//! Models a host's monotonic and wall clocks, with skew and drift.
 
 use crate::world::BEGIN;
 use orbweave_model::{Mono, Now, Wall};
@@ -10,37 +10,37 @@ const MILLION: i128 = 1_000_000;
 /// How a host's clocks differ from true time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct ClockModel {
-    /// How far the wall clock is off, in milliseconds. A machine without a battery
-    /// boots in 1970: [`ClockModel::epoch`].
+    /// Offset of the wall clock, in milliseconds. A machine without a clock battery boots in 1970: see
+    /// [`ClockModel::epoch`].
     pub skew_ms: i64,
-    /// How much faster both clocks run, in millionths. Quartz stays within 100.
+    /// Rate by which both clocks run fast, in parts per million. A quartz clock stays within 100.
     pub drift_ppm: i32,
 }
 
 impl ClockModel {
-    /// A wall clock that begins at the Unix epoch.
+    /// Returns a model whose wall clock starts at the Unix epoch.
     pub fn epoch() -> Self {
         Self { skew_ms: i64::try_from(BEGIN.0).map_or(i64::MIN, |ms| -ms), drift_ppm: 0 }
     }
 
-    /// Somebody sets the wall clock, which shows this, ahead by so much or back. Not to
-    /// before 1970, as no operating system does: it would stand still there.
+    /// Steps the wall clock, which currently reads `shown`, forward or back by `ms`. Like an operating
+    /// system, never sets it before 1970, where it would stand still.
     pub(crate) fn jump(&mut self, ms: i64, shown: Wall) {
         let back_max = i64::try_from(shown.0).unwrap_or(i64::MAX);
         self.skew_ms = self.skew_ms.saturating_add(ms.max(-back_max));
     }
 
-    /// What both clocks show at a true time, of a process that began at `booted`.
+    /// Returns both clock readings at the true time `time`, for a process that started at `booted`.
     pub(crate) fn now(&self, booted: Mono, time: Mono) -> Now {
-        let wall = BEGIN.0 + self.fast(time.0) / 1_000_000;
+        let wall = BEGIN.0 + self.apply_drift(time.0) / 1_000_000;
         Now {
-            mono: Mono(self.fast(time.0.saturating_sub(booted.0))),
+            mono: Mono(self.apply_drift(time.0.saturating_sub(booted.0))),
             wall: Wall(wall.saturating_add_signed(self.skew_ms)),
         }
     }
 
-    /// The first true time at which the monotonic clock shows this.
-    pub(crate) fn when(&self, booted: Mono, mono: Mono) -> Mono {
+    /// Returns the earliest true time at which the monotonic clock reads `mono`.
+    pub(crate) fn true_time_at(&self, booted: Mono, mono: Mono) -> Mono {
         let true_nanos = if self.drift_ppm == 0 {
             mono.0
         } else {
@@ -51,7 +51,7 @@ impl ClockModel {
         booted + Duration::from_nanos(true_nanos)
     }
 
-    fn fast(&self, nanos: u64) -> u64 {
+    fn apply_drift(&self, nanos: u64) -> u64 {
         if self.drift_ppm == 0 {
             return nanos;
         }
@@ -65,11 +65,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_clock_that_drifts_shows_a_time_no_earlier_than_asked_for_and_hardly_later() {
+    fn drifting_clock_reaches_a_deadline_on_time_or_marginally_late() {
         for drift_ppm in [-100, -1, 0, 1, 37, 100] {
             let clock = ClockModel { skew_ms: 0, drift_ppm };
             for mono in [0, 1, 999_999, 1_000_000_000, 86_400_000_000_001] {
-                let at = clock.when(Mono(5), Mono(mono));
+                let at = clock.true_time_at(Mono(5), Mono(mono));
                 let shows = clock.now(Mono(5), at).mono.0;
                 assert!(shows >= mono && shows <= mono + 2, "{drift_ppm} {mono} {shows}");
             }

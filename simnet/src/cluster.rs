@@ -1,8 +1,7 @@
-//! The cluster: hosts, links, and queues of what happens next, in virtual time.
+//! The simulated cluster: hosts, links and event queues, in virtual time.
 
 mod admission;
 pub(crate) mod adversary;
-pub(crate) mod calm;
 mod clones;
 mod control;
 pub(crate) mod data;
@@ -13,43 +12,44 @@ pub(crate) mod network;
 pub(crate) mod observe;
 pub(crate) mod outputs;
 pub(crate) mod reader;
+pub(crate) mod stability;
 mod step;
 mod stores;
 
 use crate::Queue;
-use crate::deciding::Deciding;
+use crate::decision_timer::DecisionTimer;
 use crate::dice::Dice;
 use crate::fault::Faults;
 use crate::gossip::Gossip;
 use crate::host::{Host, HostOptions};
+use crate::interner::BytesInterner;
 use crate::link::{Links, Meter, Parcel, Topology};
 use crate::lookup::Lookup;
 use crate::memo::Memo;
-use crate::shelf::Shelf;
 use crate::trace::Trace;
-use crate::transfer::{Ticket, Transfers};
+use crate::transfer::{CompletionTimer, Transfers};
 use crate::world::World;
 use adversary::Adversary;
-use calm::Calm;
-use data::Data;
+use data::DataClients;
 use effects::Effects;
-use event::Job;
-use messages::Mail;
+use event::HostEvent;
+use messages::MessageLog;
 use network::paths::PathNetwork;
 use network::{Packet, Stream, StreamId};
 use observe::{Checker, Violation};
 use orbweave_model::{Hash, Mono, NodeId};
-use reader::Reader;
+use reader::RecordCache;
+use stability::Calm;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use stores::SharedStores;
 
-/// Hosts by island, in order of their first, and the island of each.
-fn islands(hosts: &[Host]) -> (Vec<Vec<usize>>, Vec<usize>) {
+/// Returns the hosts of each island, with islands in order of their first host, and the island of each host.
+fn group_by_island(hosts: &[Host]) -> (Vec<Vec<usize>>, Vec<usize>) {
     let mut known = BTreeMap::new();
     let mut islands: Vec<Vec<usize>> = Vec::new();
-    let place = |(i, host): (usize, &Host)| {
+    let assign_island = |(i, host): (usize, &Host)| {
         let next = islands.len();
         let island = *known.entry(host.options.island).or_insert(next);
         if island == next {
@@ -58,16 +58,16 @@ fn islands(hosts: &[Host]) -> (Vec<Vec<usize>>, Vec<usize>) {
         islands[island].push(i);
         island
     };
-    let island_of = hosts.iter().enumerate().map(place).collect();
+    let island_of = hosts.iter().enumerate().map(assign_island).collect();
     (islands, island_of)
 }
 
-/// An island's turn, while there are several.
-const TURN: Duration = Duration::from_secs(5);
-/// How often [`Cluster::until`] looks.
-const LOOK: Duration = Duration::from_millis(50);
+/// Virtual time for which one island runs before the next, if there are several.
+const ISLAND_TIME_SLICE: Duration = Duration::from_secs(5);
+/// Interval at which [`Cluster::until`] evaluates its condition.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// What dice are for: each use has its own, so that one does not change another.
+/// Ids of independent random number streams, so that one use of randomness does not affect another.
 pub(crate) mod luck {
     pub const LINKS: u64 = 1;
     pub const HOSTS: u64 = 2;
@@ -76,70 +76,70 @@ pub(crate) mod luck {
     pub const PATHS: u64 = 5;
 }
 
-/// What the queue holds.
+/// An event in the simulator's queue.
 #[derive(Debug)]
-pub(crate) enum Due {
-    /// A node wants to be woken; stale unless its host is armed for this very time.
+pub(crate) enum QueuedEvent {
+    /// A node's timer. It is stale unless the host's timer is armed for exactly this time.
     Wake(u32),
     Arrival(Parcel<Packet>),
-    /// Something of one life of a host.
-    Job {
+    /// A delayed event for one incarnation of a host.
+    Host {
         host: u32,
-        life: u32,
-        job: Job,
+        incarnation: u32,
+        event: HostEvent,
     },
     Adversary(usize),
-    Transfer(Ticket),
+    Transfer(CompletionTimer),
 }
 
-/// Many nodes, and everything around them.
+/// A set of simulated nodes and their environment.
 pub struct Cluster {
-    /// The mesh's papers.
+    /// The mesh's keys and trust documents.
     pub world: World,
-    /// What goes wrong; may be changed between two runs, but for its link model.
+    /// The fault settings. All but the link model may be changed between calls to [`Cluster::run`].
     pub faults: Faults,
     /// The machines.
     pub hosts: Vec<Host>,
     pub(crate) time: Mono,
     pub(crate) dice: Dice,
     pub(crate) gossip_dice: Dice,
-    pub(crate) check: Arc<Memo>,
-    pub(crate) index: Lookup<NodeId, u32>,
-    /// The last clone of each host that has any.
+    pub(crate) signature_cache: Arc<Memo>,
+    pub(crate) host_index: Lookup<NodeId, u32>,
+    /// The latest clone of each host that has been cloned.
     pub(crate) clones: BTreeMap<usize, usize>,
-    /// Hosts by island, and the island of each.
+    /// The hosts of each island. `island_of` is the inverse mapping.
     pub(crate) islands: Vec<Vec<usize>>,
     pub(crate) island_of: Vec<usize>,
     pub(crate) links: Links<Packet>,
-    /// Only in runs with paths.
+    /// The path selection model, in runs with a `[paths]` table.
     pub(crate) paths: Option<Box<PathNetwork>>,
     pub(crate) streams: BTreeMap<StreamId, Stream>,
     pub(crate) gossip: Gossip,
-    pub(crate) shelf: Shelf,
+    pub(crate) shelf: BytesInterner,
     pub(crate) transfers: Transfers,
     /// Blobs that belong to jobs.
-    pub(crate) of_jobs: BTreeSet<Hash>,
+    pub(crate) job_blobs: BTreeSet<Hash>,
     pub(crate) effects: Effects,
-    pub(crate) mail: Mail,
+    pub(crate) message_log: MessageLog,
     pub(crate) stores: SharedStores,
-    /// Only in runs with a `[data]` table.
-    pub(crate) data: Option<Box<Data>>,
-    /// What happens next, by island.
-    pub(crate) queues: Vec<Queue<Due>>,
+    /// The storage clients, in runs with a `[data]` table.
+    pub(crate) data: Option<Box<DataClients>>,
+    /// The queue of future events of each island.
+    pub(crate) queues: Vec<Queue<QueuedEvent>>,
     pub(crate) events: u64,
-    pub(crate) deciding: Deciding,
-    pub(crate) commands: u64,
+    pub(crate) decision_timer: DecisionTimer,
+    pub(crate) last_command_id: u64,
     pub(crate) trace: Trace,
     pub(crate) checkers: Vec<Box<dyn Checker>>,
     pub(crate) violations: Vec<Violation>,
-    /// Whether nothing goes on after the first violation.
-    pub(crate) until_broken: bool,
-    pub(crate) reader: Reader,
-    pub(crate) calm: Calm,
+    /// Whether the simulation stops at the first violation.
+    pub(crate) stop_on_violation: bool,
+    pub(crate) record_cache: RecordCache,
+    pub(crate) stability: Calm,
     pub(crate) adversaries: Vec<Option<Box<dyn Adversary>>>,
-    /// Hosts that somebody hostile controls, or did.
-    pub(crate) liars: BTreeSet<usize>,
-    pub(crate) misdeeds: u64,
+    /// Hosts that an adversary controls or has controlled.
+    pub(crate) malicious_hosts: BTreeSet<usize>,
+    pub(crate) adversary_action_count: u64,
 }
 
 impl Cluster {
@@ -164,7 +164,7 @@ impl Cluster {
         for (i, host) in (0..).zip(&hosts) {
             index.get_or_insert_with(host.id, || i);
         }
-        let (islands, island_of) = islands(&hosts);
+        let (islands, island_of) = group_by_island(&hosts);
         let queues = islands.iter().map(|_| Queue::default()).collect();
         Self {
             world,
@@ -174,146 +174,145 @@ impl Cluster {
             time: Mono(0),
             dice,
             gossip_dice: dice.child(luck::GOSSIP),
-            check: Arc::default(),
-            index,
+            signature_cache: Arc::default(),
+            host_index: index,
             clones: BTreeMap::new(),
             islands,
             island_of,
             links,
             paths: None,
             streams: BTreeMap::new(),
-            shelf: Shelf::default(),
+            shelf: BytesInterner::default(),
             transfers: Transfers::default(),
-            of_jobs: BTreeSet::new(),
+            job_blobs: BTreeSet::new(),
             effects: Effects::default(),
-            mail: Mail::default(),
+            message_log: MessageLog::default(),
             stores: SharedStores::default(),
             data: None,
             queues,
             events: 0,
-            deciding: Deciding::default(),
-            commands: 0,
+            decision_timer: DecisionTimer::default(),
+            last_command_id: 0,
             trace: Trace::default(),
             checkers: Vec::new(),
             violations: Vec::new(),
-            until_broken: false,
-            reader: Reader::default(),
-            calm: Calm::default(),
+            stop_on_violation: false,
+            record_cache: RecordCache::default(),
+            stability: Calm::default(),
             adversaries: Vec::new(),
-            liars: BTreeSet::new(),
-            misdeeds: 0,
+            malicious_hosts: BTreeSet::new(),
+            adversary_action_count: 0,
         }
     }
 
-    /// Watches with these checkers from now on, in the place of those that always watch.
+    /// Replaces the default checkers with `checkers`.
     pub fn watched_by(mut self, checkers: Vec<Box<dyn Checker>>) -> Self {
         self.checkers = checkers;
         self
     }
 
-    /// Watches with this checker too from now on.
+    /// Adds a checker.
     pub fn watched_also_by(&mut self, checker: Box<dyn Checker>) {
         self.checkers.push(checker);
     }
 
-    /// Virtual time since the beginning.
+    /// Returns the virtual time since the start of the run.
     pub fn time(&self) -> Duration {
         self.time.since(Mono(0))
     }
 
-    /// What was broken that must hold at every moment.
+    /// Returns the invariant violations found so far.
     pub fn violations(&self) -> &[Violation] {
         &self.violations
     }
 
-    /// A hash of every output so far, with its time and node.
+    /// Returns a hash of all outputs so far, including their times and nodes.
     pub fn trace(&self) -> Hash {
         self.trace.hash()
     }
 
-    /// What happened so far: messages that arrived, timers, ends of writes and the like.
+    /// Returns the number of events processed so far, such as message arrivals, timers and completed writes.
     pub fn events(&self) -> u64 {
         self.events
     }
 
-    /// What nodes put out so far.
+    /// Returns the number of outputs that nodes have emitted so far.
     pub fn outputs(&self) -> u64 {
         self.trace.outputs()
     }
 
-    /// The most events that ever waited at once.
+    /// Returns the peak number of queued events.
     pub fn queued_max(&self) -> usize {
         self.queues.iter().map(Queue::capacity).sum()
     }
 
-    /// Bytes that hosts sent, by their number.
+    /// Returns the counters of bytes sent, by host index.
     pub fn meter(&self) -> &Meter {
         &self.links.meter
     }
 
-    /// The number of the host with this id; of several the original.
+    /// Returns the index of the host with this id. If the host has been cloned, returns the original.
     pub fn host_of(&self, id: &NodeId) -> Option<usize> {
-        self.index.get(id).map(|i| *i as usize)
+        self.host_index.get(id).map(|i| *i as usize)
     }
 
-    /// Lets this much time pass.
+    /// Advances virtual time by `duration`.
     pub fn run(&mut self, duration: Duration) {
         self.run_until(self.time + duration);
     }
 
-    /// Lets time pass until then. Islands have nothing to do with one another: each has its
-    /// turn for a while of virtual time, so that what it works on stays in the processor's
-    /// cache.
+    /// Advances virtual time to `end`. Islands are independent, so each runs for a slice of virtual time in
+    /// turn, which keeps its working set in the CPU cache.
     pub fn run_until(&mut self, end: Mono) {
         loop {
-            let begin = self.time;
-            let until = if self.islands() == 1 { end } else { end.min(begin + TURN) };
+            let start = self.time;
+            let until = if self.islands() == 1 { end } else { end.min(start + ISLAND_TIME_SLICE) };
             for island in 0..self.islands() {
-                self.time = begin;
-                while !self.is_over() && self.step(island, until) {}
+                self.time = start;
+                while !self.should_stop() && self.step(island, until) {}
             }
-            self.time = begin.max(until);
+            self.time = start.max(until);
             if self.time >= end {
                 return;
             }
         }
     }
 
-    fn is_over(&self) -> bool {
-        self.until_broken && !self.violations.is_empty()
+    fn should_stop(&self) -> bool {
+        self.stop_on_violation && !self.violations.is_empty()
     }
 
-    /// The number of the host with this name.
+    /// Returns the index of the host with this name.
     pub fn host_named(&self, name: &str) -> Option<usize> {
         self.hosts.iter().position(|host| host.name == name)
     }
 
-    /// Runs until this holds, at most for `limit`; says how long it took.
-    pub fn until(&mut self, limit: Duration, mut holds: impl FnMut(&Self) -> bool) -> Option<Duration> {
-        let begin = self.time;
+    /// Runs until `condition` is true and returns the elapsed virtual time, or `None` after `limit`.
+    pub fn until(&mut self, limit: Duration, mut condition: impl FnMut(&Self) -> bool) -> Option<Duration> {
+        let start = self.time;
         loop {
-            if holds(self) {
-                return Some(self.time.since(begin));
+            if condition(self) {
+                return Some(self.time.since(start));
             }
-            if self.time.since(begin) >= limit {
+            if self.time.since(start) >= limit {
                 return None;
             }
-            self.run(LOOK);
+            self.run(POLL_INTERVAL);
         }
     }
 
-    /// As [`Cluster::until`]; panics with what is wrong and what the nodes said last.
+    /// Like [`Cluster::until`], but panics on timeout with the check's error and the nodes' latest events.
     pub fn expect(&mut self, limit: Duration, check: impl Fn(&Self) -> Result<(), String>) -> Duration {
         match self.until(limit, |cluster| check(cluster).is_ok()) {
             Some(took) => took,
             None => {
                 let why = check(self).err().unwrap_or_default();
-                panic!("not within {limit:?}: {why}\n{}", self.story(60))
+                panic!("timed out after {limit:?}: {why}\n{}", self.story(60))
             }
         }
     }
 
-    /// The last events of all nodes, in order of time.
+    /// Formats the last `lines` events of all nodes in chronological order.
     pub fn story(&self, lines: usize) -> String {
         let all =
             self.hosts.iter().flat_map(|h| h.events.iter().map(move |(at, event)| (*at, &h.name, event)));

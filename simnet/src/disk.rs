@@ -1,9 +1,9 @@
-//! A disk: batches become durable in order, and a crash loses those that were not. As in
-//! the store of production a batch is never there in part, and those that come while the
-//! disk is busy or refuses share the next transaction: a slow disk is never behind by more
-//! than two.
+//! A simulated disk. Batches become durable in order, and a crash loses those that are not yet durable.
+//!
+//! As in the production store, batches are atomic, and those that arrive while the disk is busy or failing
+//! share the next transaction. A slow disk is therefore at most two transactions behind.
 
-use crate::shelf::Shelf;
+use crate::interner::BytesInterner;
 use orbweave_core::Restored;
 use orbweave_core::io::{BatchId, Write};
 use orbweave_model::{PublicKey, WorkloadName, wire};
@@ -13,71 +13,74 @@ use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// What a disk is like.
+/// Latency model of a disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DiskModel {
-    /// The least and the most that a transaction takes until it is durable, drawn evenly.
+    /// Minimum and maximum time for a transaction to become durable, uniformly distributed.
     pub latency: (Duration, Duration),
 }
 
 impl DiskModel {
-    /// A disk that takes so long, drawn evenly.
-    pub const fn between(least: Duration, most: Duration) -> Self {
-        Self { latency: (least, most) }
+    /// Creates a model whose latency is uniformly distributed between `min` and `max`.
+    pub const fn between(min: Duration, max: Duration) -> Self {
+        Self { latency: (min, max) }
     }
 
-    /// A solid-state disk that syncs in 1 to 8 ms.
+    /// Returns the model of a solid-state disk that syncs in 1 to 8 ms.
     pub const fn solid_state() -> Self {
         Self::between(Duration::from_millis(1), Duration::from_millis(8))
     }
 }
 
-/// Between two attempts to write on a disk that refuses; in production the pause grows to 5 s.
-pub(crate) const RETRY: Duration = Duration::from_secs(2);
+/// Delay between attempts to write to a failing disk. In production the delay grows to 5 s.
+pub(crate) const RETRY_DELAY: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Clone)]
-enum Entry {
-    Put(Arc<[u8]>, Arc<[u8]>),
-    Drop(Vec<u8>),
-    Own(Vec<u8>),
-    Release(Vec<u8>, Vec<u8>),
-    Other(Vec<u8>, Option<Vec<u8>>),
+enum PendingWrite {
+    PutRecord(Arc<[u8]>, Arc<[u8]>),
+    DropRecord(Vec<u8>),
+    PutSelf(Vec<u8>),
+    PutRelease(Vec<u8>, Vec<u8>),
+    SetEntry(Vec<u8>, Option<Vec<u8>>),
 }
 
-/// What one host has on disk, and what is on its way there.
+/// The durable contents of a host's disk, and its pending writes.
 #[derive(Debug, Clone, Default)]
 pub struct Disk {
     records: BTreeMap<Arc<[u8]>, Arc<[u8]>>,
-    own: Option<Vec<u8>>,
+    own_state: Option<Vec<u8>>,
     releases: BTreeMap<Vec<u8>, Vec<u8>>,
-    others: BTreeMap<Vec<u8>, Vec<u8>>,
-    /// The uploads whose bytes are here.
+    entries: BTreeMap<Vec<u8>, Vec<u8>>,
+    /// The uploads whose contents are stored on this disk.
     pub(crate) objects: BTreeSet<(WorkloadName, u64)>,
-    pending: VecDeque<(BatchId, Vec<Entry>)>,
-    /// How many of these, the oldest, are in the transaction that is under way.
+    pending: VecDeque<(BatchId, Vec<PendingWrite>)>,
+    /// Number of pending batches, oldest first, that belong to the current transaction.
     in_transaction: usize,
-    /// Whether the last transaction found no room.
-    refuses: bool,
-    /// Whether it is a backup that was restored.
+    /// Whether the last transaction failed because the disk was full.
+    is_full: bool,
+    /// Whether the contents were restored from a backup.
     rolled_back: bool,
 }
 
 impl Disk {
-    /// Takes a batch, which is not durable yet.
-    pub(crate) fn write(&mut self, shelf: &mut Shelf, batch: BatchId, writes: Vec<Write>) {
+    /// Queues a batch, which is not yet durable.
+    pub(crate) fn write(&mut self, shelf: &mut BytesInterner, batch: BatchId, writes: Vec<Write>) {
         let mut entry = |write| match write {
-            Write::PutRecord { key, value } => Entry::Put(shelf.share(&key), shelf.share(&value)),
-            Write::DropRecord { key } => Entry::Drop(key),
-            Write::PutSelf { value } => Entry::Own(value),
-            Write::PutRelease { key, value } => Entry::Release(key, value),
-            Write::PutEntry { key, value } => Entry::Other(key, Some(value)),
-            Write::DropEntry { key } => Entry::Other(key, None),
+            Write::PutRecord { key, value } => {
+                PendingWrite::PutRecord(shelf.intern(&key), shelf.intern(&value))
+            }
+            Write::DropRecord { key } => PendingWrite::DropRecord(key),
+            Write::PutSelf { value } => PendingWrite::PutSelf(value),
+            Write::PutRelease { key, value } => PendingWrite::PutRelease(key, value),
+            Write::PutEntry { key, value } => PendingWrite::SetEntry(key, Some(value)),
+            Write::DropEntry { key } => PendingWrite::SetEntry(key, None),
         };
         self.pending.push_back((batch, writes.into_iter().map(&mut entry).collect()));
     }
 
-    /// Begins a transaction of what waits, unless one is under way or nothing waits.
-    pub(crate) fn begin(&mut self) -> bool {
+    /// Starts a transaction with all pending batches. Returns `false` if one is in progress or no batch is
+    /// pending.
+    pub(crate) fn begin_transaction(&mut self) -> bool {
         let begins = self.in_transaction == 0 && !self.pending.is_empty();
         if begins {
             self.in_transaction = self.pending.len();
@@ -85,109 +88,111 @@ impl Disk {
         begins
     }
 
-    /// Batches of the transaction under way that are not durable yet.
+    /// Returns the number of batches in the current transaction that are not yet durable.
     pub(crate) fn in_transaction(&self) -> usize {
         self.in_transaction
     }
 
-    /// The oldest batch becomes durable; its records are returned.
+    /// Makes the oldest pending batch durable, and returns its id and records.
     pub(crate) fn sync_one(&mut self) -> Option<(BatchId, Vec<Arc<[u8]>>)> {
         let (batch, entries) = self.pending.pop_front()?;
         self.in_transaction = self.in_transaction.saturating_sub(1);
         let mut put = Vec::new();
         for entry in entries {
             match entry {
-                Entry::Put(key, value) => {
+                PendingWrite::PutRecord(key, value) => {
                     put.push(value.clone());
                     self.records.insert(key, value);
                 }
-                Entry::Drop(key) => drop(self.records.remove(&key[..])),
-                Entry::Own(value) => self.own = Some(value),
-                Entry::Release(key, value) => drop(self.releases.insert(key, value)),
-                Entry::Other(key, Some(value)) => drop(self.others.insert(key, value)),
-                Entry::Other(key, None) => drop(self.others.remove(&key)),
+                PendingWrite::DropRecord(key) => drop(self.records.remove(&key[..])),
+                PendingWrite::PutSelf(value) => self.own_state = Some(value),
+                PendingWrite::PutRelease(key, value) => drop(self.releases.insert(key, value)),
+                PendingWrite::SetEntry(key, Some(value)) => drop(self.entries.insert(key, value)),
+                PendingWrite::SetEntry(key, None) => drop(self.entries.remove(&key)),
             }
         }
         Some((batch, put))
     }
 
-    /// Makes a record durable that no node of this version wrote.
-    pub(crate) fn plant(&mut self, key: Vec<u8>, record: Arc<[u8]>) {
+    /// Stores a record durably, as if a node of another version had written it.
+    pub(crate) fn insert_durable(&mut self, key: Vec<u8>, record: Arc<[u8]>) {
         self.records.insert(key.into(), record);
     }
 
-    /// A copy of what is durable, for the day on which it is restored.
-    pub(crate) fn durable(&self) -> Self {
+    /// Returns a backup of the durable contents, marked as rolled back for when it is restored.
+    pub(crate) fn backup(&self) -> Self {
         Self {
             pending: VecDeque::new(),
             in_transaction: 0,
-            refuses: false,
+            is_full: false,
             rolled_back: true,
             ..self.clone()
         }
     }
 
-    /// Batches that are not durable yet.
+    /// Returns the number of batches that are not yet durable.
     pub fn pending(&self) -> usize {
         self.pending.len()
     }
 
-    /// The power goes: what was not durable is gone.
+    /// Simulates a power loss, which discards all writes that are not durable.
     pub(crate) fn crash(&mut self) {
         self.pending.clear();
         self.rolled_back = false;
-        (self.in_transaction, self.refuses) = (0, false);
+        (self.in_transaction, self.is_full) = (0, false);
     }
 
-    /// The transaction under way found room, or did not: then it is tried again, with what came
-    /// meanwhile. Whether the one before ended otherwise.
-    pub(crate) fn found_room(&mut self, room: bool) -> bool {
-        if !room {
+    /// Records whether the current transaction found free space. If not, it will be retried together with the
+    /// batches that arrived since. Returns whether the outcome differs from that of the previous attempt.
+    pub(crate) fn record_write_outcome(&mut self, has_space: bool) -> bool {
+        if !has_space {
             self.in_transaction = self.pending.len();
         }
-        std::mem::replace(&mut self.refuses, !room) == room
+        std::mem::replace(&mut self.is_full, !has_space) == has_space
     }
 
-    /// Whether the last transaction found no room.
+    /// Returns whether the last transaction failed because the disk was full.
     pub fn refuses(&self) -> bool {
-        self.refuses
+        self.is_full
     }
 
-    /// A durable record, by its identity's bytes.
+    /// Returns the durable record with this encoded id.
     pub fn record(&self, key: &[u8]) -> Option<&[u8]> {
         self.records.get(key).map(|bytes| &bytes[..])
     }
 
-    /// Every durable record.
+    /// Returns all durable records.
     pub fn records(&self) -> impl Iterator<Item = &[u8]> {
         self.records.values().map(|bytes| &bytes[..])
     }
 
-    /// The newest of an identity: what is on its way here, or else what is durable.
+    /// Returns the latest version of the record with this encoded id, including pending writes.
     pub fn newest(&self, key: &[u8]) -> Option<&[u8]> {
         let last = self.pending.iter().rev().flat_map(|(_, entries)| entries.iter().rev());
         let last = last.filter_map(|entry| match entry {
-            Entry::Put(put, value) if put[..] == *key => Some(Some(&value[..])),
-            Entry::Drop(dropped) if dropped == key => Some(None),
+            PendingWrite::PutRecord(put, value) if put[..] == *key => Some(Some(&value[..])),
+            PendingWrite::DropRecord(dropped) if dropped == key => Some(None),
             _ => None,
         });
         last.into_iter().next().unwrap_or_else(|| self.record(key))
     }
 
-    /// The durable records of a kind, and of a key if one is named.
+    /// Returns the durable records of a kind, optionally restricted to one key.
     pub fn durable_about(&self, kind: RecordKind, key: Option<&str>) -> Vec<&[u8]> {
-        self.starting_with(&prefix(kind, key)).map(|(_, value)| value).collect()
+        self.starting_with(&key_prefix(kind, key)).map(|(_, value)| value).collect()
     }
 
-    /// The newest of each identity of a kind, and of a key if one is named: those on
-    /// their way here among them.
+    /// Returns the latest version of each record of a kind, including pending writes, optionally restricted
+    /// to one key.
     pub fn about(&self, kind: RecordKind, key: Option<&str>) -> Vec<&[u8]> {
-        let prefix = prefix(kind, key);
+        let prefix = key_prefix(kind, key);
         let mut found: BTreeMap<&[u8], &[u8]> = self.starting_with(&prefix).collect();
         for entry in self.pending.iter().flat_map(|(_, entries)| entries) {
             match entry {
-                Entry::Put(key, value) if key.starts_with(&prefix) => drop(found.insert(key, value)),
-                Entry::Drop(key) => drop(found.remove(&key[..])),
+                PendingWrite::PutRecord(key, value) if key.starts_with(&prefix) => {
+                    found.insert(key, value);
+                }
+                PendingWrite::DropRecord(key) => drop(found.remove(&key[..])),
                 _ => {}
             }
         }
@@ -200,63 +205,63 @@ impl Disk {
         durable.take_while(move |(key, _)| key.starts_with(prefix)).map(|(key, value)| (&key[..], &value[..]))
     }
 
-    /// The newest of each identity: what is durable, and what is on its way here.
-    pub(crate) fn all(&self) -> Vec<&[u8]> {
+    /// Returns the latest version of every record, including pending writes.
+    pub(crate) fn latest_records(&self) -> Vec<&[u8]> {
         let mut found: BTreeMap<&[u8], &[u8]> = self.records.iter().map(|(k, v)| (&k[..], &v[..])).collect();
         for entry in self.pending.iter().flat_map(|(_, entries)| entries) {
             match entry {
-                Entry::Put(key, value) => drop(found.insert(key, value)),
-                Entry::Drop(key) => drop(found.remove(&key[..])),
-                Entry::Own(_) | Entry::Release(..) | Entry::Other(..) => {}
+                PendingWrite::PutRecord(key, value) => drop(found.insert(key, value)),
+                PendingWrite::DropRecord(key) => drop(found.remove(&key[..])),
+                PendingWrite::PutSelf(_) | PendingWrite::PutRelease(..) | PendingWrite::SetEntry(..) => {}
             }
         }
         found.into_values().collect()
     }
 
-    /// All that is durable here beside records.
+    /// Returns the values of all durable entries, which are stored separately from records.
     pub(crate) fn entries(&self) -> impl Iterator<Item = &[u8]> {
-        self.others.values().map(Vec::as_slice)
+        self.entries.values().map(Vec::as_slice)
     }
 
-    /// Whether something is durable here beside records.
+    /// Returns whether a durable entry (not a record) exists under `key`.
     pub fn has_entry(&self, key: &[u8]) -> bool {
-        self.others.contains_key(key)
+        self.entries.contains_key(key)
     }
 
     pub(crate) fn has_object(&self, workload: &WorkloadName, upload: u64) -> bool {
         self.objects.contains(&(workload.clone(), upload))
     }
 
-    /// Whether a backup was restored since the host was off last.
+    /// Returns whether a backup has been restored since the host last lost power.
     pub fn is_rolled_back(&self) -> bool {
         self.rolled_back
     }
 
-    /// Whether nothing was ever written here, or all of it was lost.
+    /// Returns whether the disk was never written or has been wiped.
     pub fn is_blank(&self) -> bool {
-        self.records.is_empty() && self.own.is_none()
+        self.records.is_empty() && self.own_state.is_none()
     }
 
-    /// What the node wrote down of itself.
+    /// Returns the state that the node persisted about itself.
     pub fn own(&self) -> Option<&[u8]> {
-        self.own.as_deref()
+        self.own_state.as_deref()
     }
 
-    /// What a node that starts on this disk is given.
+    /// Returns the state that a node receives when it starts from this disk.
     pub fn restored(&self) -> Restored {
         Restored {
             records: self.records().map(<[u8]>::to_vec).collect(),
-            own: self.own.clone(),
+            own: self.own_state.clone(),
             releases: self.releases.values().cloned().collect(),
-            entries: self.others.values().cloned().collect(),
+            entries: self.entries.values().cloned().collect(),
         }
     }
 }
 
-/// How the keys of a kind begin, and of one key if it is named.
-fn prefix(kind: RecordKind, key: Option<&str>) -> Vec<u8> {
+/// Returns the disk key prefix for records of a kind, optionally restricted to one key.
+fn key_prefix(kind: RecordKind, key: Option<&str>) -> Vec<u8> {
     let id = RecordId { kind, key: key.unwrap_or_default().to_owned(), author: PublicKey([0; 32]) };
-    // In a key follow one another: kind, key, and 34 bytes of author. The empty key is one byte.
+    // A disk key consists of the kind, the key and 34 bytes of author. An empty key encodes as one byte.
     let mut prefix = wire::encode(&id);
     prefix.truncate(prefix.len() - 34 - usize::from(key.is_none()));
     prefix

@@ -1,25 +1,23 @@
-//! What fetching, compiling and starting a component take, from measurements of the
-//! runtime of production.
+//! Models the time to fetch, compile and start a component, based on measurements of the production runtime.
 
 use crate::dice::Dice;
 use std::time::Duration;
 
-/// A model of the executor.
+/// Timing model of the executor.
 ///
-/// Compiling is a straight line through two measurements: 18 KB in 24 ms and 17.8 MB
-/// in 6.2 s. A start takes 1 to 5 ms, drawn evenly.
+/// Compile time is linear in size, fitted to two measurements: 18 KB in 24 ms and 17.8 MB in 6.2 s. Start
+/// time is uniformly distributed between 1 and 5 ms.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ExecutorModel {
-    /// Compiling: what it takes at any size.
+    /// Fixed part of the compile time.
     pub compile_base: Duration,
-    /// Compiling: nanoseconds a byte.
+    /// Additional compile time per byte, in nanoseconds.
     pub compile_ns_per_byte: u64,
-    /// Starting what is compiled: the least and the most.
+    /// Minimum and maximum time to start a compiled component.
     pub start: (Duration, Duration),
-    /// What a host sends of blobs, in bits a second, all transfers together; they share
-    /// it evenly.
+    /// A host's upload bandwidth for blobs, in bits per second. Concurrent transfers share it evenly.
     pub uplink_bits_per_s: u64,
-    /// What a host takes of blobs.
+    /// A host's download bandwidth for blobs, in bits per second.
     pub downlink_bits_per_s: u64,
 }
 
@@ -36,13 +34,13 @@ impl Default for ExecutorModel {
 }
 
 impl ExecutorModel {
-    /// What compiling a component of this size takes.
+    /// Returns the time to compile a component of this size.
     pub fn compile(&self, bytes: u64) -> Duration {
         self.compile_base + Duration::from_nanos(bytes.saturating_mul(self.compile_ns_per_byte))
     }
 
-    /// What this start takes.
-    pub(crate) fn start(&self, dice: &mut Dice) -> Duration {
+    /// Returns a random start time.
+    pub(crate) fn sample_start_time(&self, dice: &mut Dice) -> Duration {
         dice.duration(self.start)
     }
 }
@@ -52,7 +50,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn compiling_takes_what_was_measured() {
+    fn compile_time_matches_the_measurements() {
         let model = ExecutorModel::default();
         let ms = |bytes| model.compile(bytes).as_millis();
         assert_eq!(ms(18_000), 23);

@@ -1,4 +1,4 @@
-//! The surroundings of a run, and what is wrong with them all the time.
+//! The environment of a run and its persistent faults.
 
 use crate::disk::DiskModel;
 use crate::executor::ExecutorModel;
@@ -6,20 +6,20 @@ use crate::gossip::GossipModel;
 use crate::link::{LinkModel, Weather};
 use std::time::Duration;
 
-/// The surroundings of a run. The default is a LAN on which nothing goes wrong.
+/// The environment of a run. The default is a fault-free LAN.
 #[derive(Debug, Clone)]
 pub struct Faults {
-    /// What each link is like, unless a [topology](crate::link::Topology) says it.
+    /// The model of each link, unless a [topology](crate::link::Topology) overrides it.
     pub link: LinkModel,
-    /// What goes wrong on every link, beyond that.
+    /// Loss, duplication and reordering added to every link.
     pub weather: Weather,
-    /// How records are pushed, if they are.
+    /// The gossip model, or `None` to disable gossip.
     pub gossip: Option<GossipModel>,
-    /// After this long without a sign of life a link is declared down.
+    /// Time without traffic after which a link is declared down.
     pub notice_after: Duration,
-    /// What each disk is like.
+    /// The latency model of each disk.
     pub disk: DiskModel,
-    /// What fetching, compiling and starting take.
+    /// The timing model for fetching, compiling and starting components.
     pub executor: ExecutorModel,
 }
 
@@ -37,7 +37,8 @@ impl Default for Faults {
 }
 
 impl Faults {
-    /// Messages are lost, doubled and reordered, each one of ten; disks are slow.
+    /// Returns an environment with slow disks, in which 10 % of messages each are lost, duplicated and
+    /// reordered.
     pub fn rough() -> Self {
         let tenth = 100_000;
         let weather = Weather {
@@ -50,7 +51,7 @@ impl Faults {
         Self { weather, disk, ..Self::default() }
     }
 
-    /// The same without gossip: reconciliation does all.
+    /// Disables gossip, so that records spread by reconciliation alone.
     pub fn without_gossip(self) -> Self {
         Self { gossip: None, ..self }
     }

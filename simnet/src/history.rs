@@ -1,45 +1,46 @@
-//! Whether what clients saw of one register is linearizable: as if each call had taken place at one moment
-//! between its beginning and its end (after Lowe, "Testing for linearizability", 2017).
+//! Checks that the history of one register is linearizable: each call appears to take effect at one instant
+//! between its start and its end (after Lowe, "Testing for linearizability", 2017).
 //!
-//! A call without an answer may have taken place at any later time, or never. Values are numbers; what is
-//! written is to differ each time, so that it shows who read what.
+//! A call without a response may take effect at any later time, or never. Values are numbers. Each write
+//! should use a distinct value, so that every read identifies the write that it saw.
 
 use std::collections::BTreeSet;
 
-/// What a client asked of a register, and what it was told.
+/// An operation on a register, together with its result.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Op {
-    /// It read this.
+    /// A read that returned this value.
     Read(Option<u64>),
-    /// It wrote this.
+    /// A write of this value.
     Write(Option<u64>),
-    /// It wanted the second value in the place of the first, and was told whether that was there.
+    /// A compare-and-swap: the expected value, the new value, and whether it succeeded.
     Swap(Option<u64>, u64, bool),
-    /// It added this, and was told the sum.
+    /// An addition: the increment and the returned sum.
     Add(u64, u64),
 }
 
-/// One call.
+/// One call in the history of a register.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Call {
-    /// When it began.
-    pub begin: u64,
-    /// When it was answered, if it was. What [`Op`] says of the answer counts only then.
+    /// Start time.
+    pub start: u64,
+    /// Time of the response, if there was one. Without a response, the result in [`Op`] is ignored.
     pub end: Option<u64>,
-    /// What.
+    /// The operation and its result.
     pub op: Op,
 }
 
 impl Call {
-    /// What the register holds after it. None if the answer contradicts that it took place now.
-    fn on(&self, value: Option<u64>) -> Option<Option<u64>> {
+    /// Returns the register's value after applying this call to `value`, or `None` if that contradicts the
+    /// call's result.
+    fn apply_to(&self, value: Option<u64>) -> Option<Option<u64>> {
         let is_open = self.end.is_none();
         match self.op {
             Op::Read(read) => (is_open || read == value).then_some(value),
             Op::Write(new) => Some(new),
-            Op::Swap(was, new, done) => {
-                let does = was == value;
-                (is_open || does == done).then_some(if does { Some(new) } else { value })
+            Op::Swap(expected, new, done) => {
+                let succeeds = expected == value;
+                (is_open || succeeds == done).then_some(if succeeds { Some(new) } else { value })
             }
             Op::Add(delta, sum) => {
                 let new = value.unwrap_or(0) + delta;
@@ -48,15 +49,15 @@ impl Call {
         }
     }
 
-    /// Whether it may be left out: nobody was told of it, and nobody saw what it wrote.
-    fn is_unseen(&self, calls: &[Self]) -> bool {
+    /// Returns whether this call can be omitted: it had no response, and no call observed the value it wrote.
+    fn is_unobserved(&self, calls: &[Self]) -> bool {
         let sees = |value: u64| {
-            let of = |call: &Self| match call.op {
+            let observes = |call: &Self| match call.op {
                 Op::Read(read) => call.end.is_some() && read == Some(value),
-                Op::Swap(was, _, done) => (done || call.end.is_none()) && was == Some(value),
+                Op::Swap(expected, _, done) => (done || call.end.is_none()) && expected == Some(value),
                 Op::Write(_) | Op::Add(..) => false,
             };
-            calls.iter().any(of)
+            calls.iter().any(observes)
         };
         self.end.is_none()
             && match self.op {
@@ -67,40 +68,45 @@ impl Call {
     }
 }
 
-/// Ways that are tried to explain one answer. Where there are more, the history counts as linearizable: it has many
-/// calls without an answer, and hardly contradicts anything.
-const WAYS_MAX: usize = 20_000;
+/// Maximum number of states explored per response. Beyond this, the history counts as linearizable: it has so
+/// many calls without a response that a contradiction is unlikely.
+const SEARCH_STATES_MAX: usize = 20_000;
 
-/// A way in which all may have gone until now: what the register holds, and which of the open calls took
-/// place.
-type Way = (Option<u64>, BTreeSet<usize>);
+/// A possible state so far: the register's value, and the open calls that have taken effect.
+type SearchState = (Option<u64>, BTreeSet<usize>);
 
-/// The ways in which one more call takes place. Calls without an answer go before it only where it needs
-/// them: otherwise they can as well take place later.
-fn after(calls: &[Call], open: &BTreeSet<usize>, (value, done): &Way, next: usize) -> Vec<Way> {
+/// Returns the states that can result from call `next` taking effect. Calls without a response are ordered
+/// before it only where necessary, because they can otherwise take effect later.
+fn successor_states(
+    calls: &[Call],
+    open: &BTreeSet<usize>,
+    (value, done): &SearchState,
+    next: usize,
+) -> Vec<SearchState> {
     let before = done.len();
     let (mut found, mut untried) = (Vec::new(), vec![(*value, done.clone())]);
-    let mut tried: BTreeSet<Way> = BTreeSet::new();
+    let mut tried: BTreeSet<SearchState> = BTreeSet::new();
     while let Some((value, done)) = untried.pop()
-        && tried.len() < WAYS_MAX
+        && tried.len() < SEARCH_STATES_MAX
     {
         let is_first = done.len() == before;
-        if let Some(new) = calls[next].on(value) {
+        if let Some(new) = calls[next].apply_to(value) {
             let mut done = done;
             done.insert(next);
             found.push((new, done));
             continue;
         }
-        let left: Vec<usize> =
+        let candidates: Vec<usize> =
             open.difference(&done).copied().filter(|call| calls[*call].end.is_none()).collect();
-        for (n, call) in left.iter().enumerate() {
+        for (n, call) in candidates.iter().enumerate() {
             let op = calls[*call].op;
-            // What is written over was of no use, and of calls that are alike the first one does for all.
+            // A write would discard the effect of the calls before it, and of identical calls only the first
+            // needs trying.
             let is_useless = matches!(op, Op::Write(_)) && !is_first;
-            if is_useless || left[..n].iter().any(|other| calls[*other].op == op) {
+            if is_useless || candidates[..n].iter().any(|other| calls[*other].op == op) {
                 continue;
             }
-            if let Some(new) = calls[*call].on(value).filter(|new| *new != value) {
+            if let Some(new) = calls[*call].apply_to(value).filter(|new| *new != value) {
                 let mut done = done.clone();
                 done.insert(*call);
                 if tried.insert((new, done.clone())) {
@@ -112,53 +118,53 @@ fn after(calls: &[Call], open: &BTreeSet<usize>, (value, done): &Way, next: usiz
     found
 }
 
-/// Checks the calls on one register, which held nothing at first.
+/// Checks that the calls on an initially empty register are linearizable.
 pub fn check(calls: &[Call]) -> Result<(), String> {
     let (mut seen, mut count) = (calls.to_vec(), usize::MAX);
     while seen.len() < count {
         count = seen.len();
-        seen = seen.iter().filter(|call| !call.is_unseen(&seen)).copied().collect();
+        seen = seen.iter().filter(|call| !call.is_unobserved(&seen)).copied().collect();
     }
-    // What is left out may be why another value was there than a swap wanted.
+    // An omitted write may be the reason that a swap failed, so such swaps are omitted too.
     let writes = |call: &&Call| !matches!(call.op, Op::Read(_)) && !seen.contains(call);
-    let unseen = calls.iter().filter(writes).map(|call| call.begin).min().unwrap_or(u64::MAX);
+    let unseen = calls.iter().filter(writes).map(|call| call.start).min().unwrap_or(u64::MAX);
     seen.retain(|call| !(matches!(call.op, Op::Swap(.., false)) && call.end.is_some_and(|end| end > unseen)));
     let mut events: Vec<(u64, bool, usize)> = Vec::new();
     for (i, call) in seen.iter().enumerate() {
-        events.push((call.begin, false, i));
+        events.push((call.start, false, i));
         events.extend(call.end.map(|end| (end, true, i)));
     }
     events.sort_unstable();
-    let (mut open, mut ways) = (BTreeSet::new(), BTreeSet::from([(None, BTreeSet::new())]));
+    let (mut open, mut states) = (BTreeSet::new(), BTreeSet::from([(None, BTreeSet::new())]));
     for (at, is_end, i) in events {
         if !is_end {
             open.insert(i);
             continue;
         }
-        let before = std::mem::take(&mut ways);
+        let before = std::mem::take(&mut states);
         let mut tried = before.clone();
-        let mut untried: Vec<Way> = before.into_iter().collect();
-        while let Some(way) = untried.pop() {
-            if tried.len() > WAYS_MAX {
+        let mut untried: Vec<SearchState> = before.into_iter().collect();
+        while let Some(state) = untried.pop() {
+            if tried.len() > SEARCH_STATES_MAX {
                 return Ok(());
             }
-            if way.1.contains(&i) {
-                let (value, mut done) = way;
+            if state.1.contains(&i) {
+                let (value, mut done) = state;
                 done.remove(&i);
-                ways.insert((value, done));
+                states.insert((value, done));
                 continue;
             }
-            for next in open.difference(&way.1).copied().filter(|next| seen[*next].end.is_some()) {
-                for way in after(&seen, &open, &way, next) {
-                    if tried.insert(way.clone()) {
-                        untried.push(way);
+            for next in open.difference(&state.1).copied().filter(|next| seen[*next].end.is_some()) {
+                for state in successor_states(&seen, &open, &state, next) {
+                    if tried.insert(state.clone()) {
+                        untried.push(state);
                     }
                 }
             }
         }
         open.remove(&i);
-        if ways.is_empty() {
-            return Err(format!("nothing explains {:?}, which ended at {at}", seen[i]));
+        if states.is_empty() {
+            return Err(format!("no valid ordering explains {:?}, which ended at {at}", seen[i]));
         }
     }
     Ok(())
@@ -168,20 +174,20 @@ pub fn check(calls: &[Call]) -> Result<(), String> {
 mod tests {
     use super::*;
 
-    fn call(begin: u64, end: u64, op: Op) -> Call {
-        Call { begin, end: (end > 0).then_some(end), op }
+    fn call(start: u64, end: u64, op: Op) -> Call {
+        Call { start, end: (end > 0).then_some(end), op }
     }
 
     #[test]
-    fn a_history_is_linearizable_or_is_not() {
+    fn linearizable_histories_pass_and_others_fail() {
         use Op::{Add, Read, Swap, Write};
-        for (is_fine, calls) in [
+        for (is_linearizable, calls) in [
             (true, vec![call(1, 2, Write(Some(1))), call(3, 4, Read(Some(1)))]),
             (false, vec![call(1, 2, Write(Some(1))), call(3, 4, Read(None))]),
             (true, vec![call(1, 5, Write(Some(1))), call(2, 3, Read(Some(1))), call(4, 6, Read(Some(1)))]),
-            // Once it was read nobody reads what was before.
+            // Once a value has been read, no later read returns the previous value.
             (false, vec![call(1, 9, Write(Some(1))), call(2, 3, Read(Some(1))), call(4, 5, Read(None))]),
-            // Without an answer it may take place late.
+            // A call without a response may take effect late.
             (true, vec![call(1, 0, Write(Some(1))), call(2, 3, Read(None)), call(4, 5, Read(Some(1)))]),
             (false, vec![call(1, 0, Write(Some(1))), call(2, 3, Read(Some(1))), call(4, 5, Read(None))]),
             (true, vec![call(1, 3, Add(1, 2)), call(2, 4, Add(1, 1))]),
@@ -191,7 +197,7 @@ mod tests {
             (true, vec![call(1, 4, Swap(None, 1, true)), call(2, 3, Swap(None, 2, false))]),
             (false, vec![call(1, 4, Swap(None, 1, true)), call(2, 3, Swap(None, 2, true))]),
         ] {
-            assert_eq!(check(&calls).is_ok(), is_fine, "{calls:?}");
+            assert_eq!(check(&calls).is_ok(), is_linearizable, "{calls:?}");
         }
     }
 }

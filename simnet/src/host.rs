@@ -1,9 +1,9 @@
-//! One host: a machine with clocks, a disk and an executor, and the node on it.
+//! A simulated host: a machine with clocks, a disk and an executor, and the node that runs on it.
 
 use crate::clock::ClockModel;
 use crate::dice::Dice;
 use crate::disk::Disk;
-use crate::linked::Linked;
+use crate::peer_links::PeerLinks;
 use orbweave_core::link_plan::LinkPlan;
 use orbweave_core::{Event, Input, Node};
 use orbweave_model::{Hash, InstanceId, Labels, Mono, NodeId, Now, Resources, WorkloadName};
@@ -11,33 +11,34 @@ use orbweave_trust::SecretKey;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-/// Events of each host that are kept to explain a failure, at most and at least; between
-/// these all hosts share a number of them.
+/// Minimum and maximum number of events kept per host for diagnosing a failure. Within these limits, the
+/// hosts share `EVENTS_KEPT_TOTAL` evenly.
 const EVENTS_KEPT: (usize, usize) = (16, 400);
-const EVENTS_KEPT_IN_ALL: usize = 40_000;
+const EVENTS_KEPT_TOTAL: usize = 40_000;
 
-/// What a host is made of.
+/// The configuration of a host.
 #[derive(Debug, Clone)]
 pub struct HostOptions {
-    /// Its name; `node-` and its number if nothing is said.
+    /// The host's name. Defaults to `node-` followed by its index.
     pub name: Option<String>,
-    /// Its labels.
+    /// The host's labels.
     pub labels: Labels,
-    /// What it has.
+    /// The host's resource capacity.
     pub capacity: Resources,
-    /// How its clocks are off.
+    /// The skew and drift of the host's clocks.
     pub clock: ClockModel,
-    /// Its zone. Hosts are introduced to the first of theirs, and that one to the first of all.
+    /// The host's zone. Each host is introduced to the first host of its zone, and that host to the first of
+    /// the island.
     pub zone: String,
-    /// Its island: a mesh side by side with others, which know nothing of one another.
+    /// The host's island: an independent mesh with no connection to the others.
     pub island: u32,
-    /// Whether components fail to start on it.
+    /// Whether components fail to start on the host.
     pub broken: bool,
-    /// How long before the beginning its certificate of 90 days was issued.
+    /// Age of the host's 90-day certificate at the start of the run.
     pub certified_ago: Duration,
-    /// Its orbit, or its place on the ground.
+    /// The host's orbit, or its position on the ground.
     pub plan: Option<LinkPlan>,
-    /// Whether it speaks the wire of the version before.
+    /// Whether the host uses the previous version of the wire protocol.
     pub previous_version: bool,
 }
 
@@ -65,77 +66,77 @@ impl Default for HostOptions {
     }
 }
 
-/// What the executor runs.
+/// An instance in a host's simulated executor.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Instance {
-    /// Of which workload.
+    /// The instance's workload.
     pub workload: WorkloadName,
-    /// Which slot of it.
+    /// The instance's slot.
     pub slot: u32,
-    /// The component that it was started from.
+    /// Hash of the component that the instance was started from.
     pub component: Hash,
-    /// Of which version.
+    /// Sequence number of the component's release.
     pub sequence: u64,
-    /// The environment that it was started with.
+    /// The environment variables that the instance was started with.
     pub env: Vec<(String, String)>,
-    /// Whether it answers.
+    /// Whether the instance has finished starting and is serving.
     pub running: bool,
-    /// Whether it is exclusive work, which counts.
+    /// Whether the instance is exclusive work, which periodically increments a counter.
     pub exclusive: bool,
-    /// When the executor was told to start it.
+    /// When the executor received the request to start the instance.
     pub since: Mono,
 }
 
 /// A machine and its node.
 pub struct Host {
-    /// Its name.
+    /// The host's name.
     pub name: String,
-    /// Its id.
+    /// The node's id.
     pub id: NodeId,
-    /// Its key.
+    /// The node's secret key.
     pub key: SecretKey,
-    /// What it is made of.
+    /// The host's configuration.
     pub options: HostOptions,
-    /// The node, while the machine runs.
+    /// The node, or `None` while the machine is off.
     pub node: Option<Node>,
-    /// Its disk, which outlives the node.
+    /// The host's disk, which persists across restarts.
     pub disk: Disk,
-    /// Which start of the node this is.
+    /// The node's incarnation, which increases with each start.
     pub life: u32,
-    /// Whether it is frozen: nothing moves, and what arrives waits.
+    /// Whether the host is suspended. It then makes no progress, and its inputs are queued.
     pub frozen: bool,
-    /// What the executor runs.
+    /// The instances in the host's executor.
     pub instances: BTreeMap<InstanceId, Instance>,
-    /// Instances that the executor was told to start, over all lives.
+    /// Time, workload and slot of every instance start, across all incarnations.
     pub started: Vec<(Mono, WorkloadName, u32)>,
-    /// Lots of jobs that the executor runs, and since when.
+    /// The job batches that the executor is running, with their start times.
     pub lots: BTreeMap<(WorkloadName, u32), Mono>,
-    /// Answers to commands.
+    /// Responses to commands, by command id.
     pub replies: BTreeMap<u64, Result<(), String>>,
-    /// The last events, with the time of the run.
+    /// The most recent events, with their virtual times.
     pub events: VecDeque<(Mono, Event)>,
-    /// Its certificate, as it was last renewed.
+    /// The node's current certificate.
     pub certificate: Vec<u8>,
-    /// What a transaction takes at most on its disk, while that is slow.
+    /// Maximum transaction latency while the disk is slow, or `None` at normal speed.
     pub slow_disk: Option<Duration>,
-    /// Whether its disk takes nothing more.
+    /// Whether the disk is full and rejects writes.
     pub disk_full: bool,
-    /// What its disk held when a backup was made.
+    /// The disk contents at the time of the last backup.
     pub backup: Option<Disk>,
     pub(crate) dice: Dice,
-    pub(crate) booted: Mono,
-    /// When its wake-up is due that counts; others are stale.
-    pub(crate) armed: Option<Mono>,
-    /// The moment of its last wake-up, and how many there were in it.
-    pub(crate) woken: (Mono, u32),
-    /// When its wall clock was set last.
-    pub(crate) clock_set: Mono,
-    /// Peers that it has a link to, and which life of theirs.
-    pub(crate) links: Linked,
+    pub(crate) booted_at: Mono,
+    /// Deadline of the current wake-up timer. Timers with other deadlines are stale.
+    pub(crate) timer_deadline: Option<Mono>,
+    /// Time of the last wake-up, and the number of wake-ups at that instant.
+    pub(crate) last_wakeup: (Mono, u32),
+    /// When the wall clock was last set.
+    pub(crate) clock_set_at: Mono,
+    /// The peers to which the host has a link, with their incarnations.
+    pub(crate) links: PeerLinks,
     pub(crate) blobs: BTreeSet<Hash>,
-    /// Blobs of jobs that its node lets others fetch.
-    pub(crate) shared: BTreeSet<Hash>,
-    /// Components that are compiled.
+    /// Job blobs that the node allows peers to fetch.
+    pub(crate) shared_blobs: BTreeSet<Hash>,
+    /// Hashes of the components that have been compiled.
     pub(crate) compiled: BTreeSet<Hash>,
     pub(crate) backlog: VecDeque<Input>,
     pub(crate) submitted: BTreeMap<u64, Vec<u8>>,
@@ -168,51 +169,51 @@ impl Host {
             disk_full: false,
             backup: None,
             dice,
-            booted: Mono(0),
-            armed: None,
-            woken: (Mono(0), 0),
-            clock_set: Mono(0),
-            links: Linked::default(),
+            booted_at: Mono(0),
+            timer_deadline: None,
+            last_wakeup: (Mono(0), 0),
+            clock_set_at: Mono(0),
+            links: PeerLinks::default(),
             blobs: BTreeSet::new(),
-            shared: BTreeSet::new(),
+            shared_blobs: BTreeSet::new(),
             compiled: BTreeSet::new(),
             backlog: VecDeque::new(),
             submitted: BTreeMap::new(),
         }
     }
 
-    /// Whether it is on scheduled links.
+    /// Returns whether the host is on scheduled links.
     pub fn is_scheduled(&self) -> bool {
         self.options.plan.as_ref().is_some_and(LinkPlan::is_scheduled)
     }
 
-    /// Whether its node lives and moves.
+    /// Returns whether the node is running and not frozen.
     pub fn is_up(&self) -> bool {
         self.node.is_some() && !self.frozen
     }
 
-    /// Its node, if it lives and moves.
+    /// Returns the node if it is running and not frozen.
     pub fn up(&self) -> Option<&Node> {
         self.node.as_ref().filter(|_| !self.frozen)
     }
 
-    /// The record that was handed in under this number.
+    /// Returns the record that was submitted with this command id.
     pub fn submission(&self, id: u64) -> Option<&[u8]> {
         self.submitted.get(&id).map(Vec::as_slice)
     }
 
-    /// Both clocks of this host: monotonic since its start, wall with its skew.
+    /// Returns the host's monotonic and wall-clock readings at the true time `time`.
     pub(crate) fn now(&self, time: Mono) -> Now {
-        self.options.clock.now(self.booted, time)
+        self.options.clock.now(self.booted_at, time)
     }
 
-    /// When its node wants to be woken, by the time of the run.
+    /// Returns the true time of the node's next timeout.
     pub(crate) fn wake_at(&self) -> Option<Mono> {
-        self.up().map(|node| self.options.clock.when(self.booted, node.next_timeout()))
+        self.up().map(|node| self.options.clock.true_time_at(self.booted_at, node.next_timeout()))
     }
 
-    pub(crate) fn note(&mut self, time: Mono, event: Event, hosts: usize) {
-        let kept = (EVENTS_KEPT_IN_ALL / hosts.max(1)).clamp(EVENTS_KEPT.0, EVENTS_KEPT.1);
+    pub(crate) fn record_event(&mut self, time: Mono, event: Event, hosts: usize) {
+        let kept = (EVENTS_KEPT_TOTAL / hosts.max(1)).clamp(EVENTS_KEPT.0, EVENTS_KEPT.1);
         if self.events.len() >= kept {
             self.events.pop_front();
         }

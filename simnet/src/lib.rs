@@ -1,13 +1,12 @@
-//! Many nodes against one another in virtual time, from one seed, in one thread.
+//! A deterministic simulator that runs many nodes in virtual time, from one seed, on one thread.
 //!
-//! A [`Cluster`] holds [`orbweave_core::Node`]s, the very ones that run in production,
-//! and plays everything around them: clocks, links, disks, executors. Time jumps from
-//! event to event, so that an hour of five nodes takes a moment; the same seed gives the
-//! same outputs, byte for byte, which [`Cluster::trace`] condenses into one hash.
+//! A [`Cluster`] holds the same [`orbweave_core::Node`]s that run in production, and simulates their
+//! environment: clocks, links, disks and executors. Time jumps from event to event, so an hour of five nodes
+//! takes only a moment. The same seed produces the same outputs, byte for byte, which [`Cluster::trace`]
+//! condenses into one hash.
 //!
-//! What goes wrong is said in one place, [`Faults`]; what must hold whatever goes wrong
-//! is checked while it runs ([`Cluster::violations`]), from outside the nodes; what must
-//! hold once all is well is in [`check`].
+//! [`Faults`] configures all injected faults. Safety invariants are checked from outside the nodes during the
+//! run ([`Cluster::violations`]). Conditions that must hold once the faults have stopped are in [`check`].
 //!
 //! ```
 //! use orbweave_simnet::{Cluster, Faults, check};
@@ -26,7 +25,7 @@ mod cbor;
 pub mod check;
 mod clock;
 mod cluster;
-mod deciding;
+mod decision_timer;
 mod disk;
 pub mod emulate;
 mod executor;
@@ -34,15 +33,15 @@ mod fault;
 mod gossip;
 mod history;
 mod host;
-mod linked;
+mod interner;
 mod memo;
+mod peer_links;
 #[cfg(feature = "plants")]
 pub mod plants;
 pub mod plot;
 pub mod run;
 pub mod schedule;
 mod setup;
-mod shelf;
 pub mod shrink;
 mod trace;
 mod transfer;

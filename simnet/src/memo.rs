@@ -1,5 +1,5 @@
-//! Records and signatures that are remembered: the same record is verified and kept once
-//! a run, not once a node.
+//! Caches records and signature checks, so that each record is verified and stored once per run rather than
+//! once per node.
 
 use crate::lookup::Lookup;
 use orbweave_model::{Hash, MeshId, PublicKey, Signature};
@@ -7,20 +7,20 @@ use orbweave_state::record::{Opener, Record};
 use orbweave_trust::{Domain, SignatureCheck, Strict};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// Records that nobody else holds are not looked for below this many.
+/// Minimum cache size at which records without other references are evicted.
 const SWEEP_MIN: usize = 4_096;
 
-/// Checks as [`Strict`] does, each signature once, and gives all who open one record the
-/// same copy of it.
+/// A caching version of [`Strict`]. It verifies each signature once, and shares one copy of each record among
+/// all callers.
 #[derive(Debug, Default)]
 pub struct Memo {
     checked: Mutex<Lookup<Hash, bool>>,
-    opened: Mutex<Opened>,
+    opened: Mutex<OpenedRecords>,
 }
 
-/// Records by digest, as long as somebody has them.
+/// Decoded records by digest, kept while they are referenced elsewhere.
 #[derive(Debug, Default)]
-struct Opened {
+struct OpenedRecords {
     mesh: Option<MeshId>,
     records: Lookup<Hash, Record>,
     sweep_at: usize,
@@ -32,17 +32,17 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 impl SignatureCheck for Memo {
     fn check(&self, key: &PublicKey, domain: Domain, message: &[u8], signature: &Signature) -> bool {
-        let mut question = blake3::Hasher::new();
-        question.update(key.as_bytes()).update(signature.as_bytes()).update(&domain.signed_bytes(message));
-        let question = Hash(*question.finalize().as_bytes());
-        *lock(&self.checked).get_or_insert_with(question, || Strict.check(key, domain, message, signature))
+        let mut cache_key = blake3::Hasher::new();
+        cache_key.update(key.as_bytes()).update(signature.as_bytes()).update(&domain.signed_bytes(message));
+        let cache_key = Hash(*cache_key.finalize().as_bytes());
+        *lock(&self.checked).get_or_insert_with(cache_key, || Strict.check(key, domain, message, signature))
     }
 }
 
 impl Opener for Memo {
     fn opened(&self, mesh: MeshId, digest: &Hash) -> Option<Record> {
         let opened = lock(&self.opened);
-        // One run has one mesh; what is opened for another is not remembered.
+        // A run has one mesh. Records of any other mesh are not cached.
         if opened.mesh == Some(mesh) { opened.records.get(digest).cloned() } else { None }
     }
 

@@ -1,11 +1,11 @@
-//! Whether the swarm notices defects: each is planted, and seeds are run until the
-//! checker that watches for its kind says what it should.
+//! Verifies that the checkers detect known defects. Each defect is injected, and seeds are run until the
+//! responsible checker reports the expected violation.
 //!
-//! A search for a defect starts at a seed of its own and is watched by that one checker,
-//! so that nothing is caught by accident.
+//! Each search starts at its own seed and enables only that checker, so that no defect is detected by
+//! accident.
 //!
-//! Most defects show in the first seed. One that needs more than some tens shows a checker that
-//! hardly looks.
+//! Most defects are detected with the first seed. One that needs more than a few dozen seeds indicates a weak
+//! checker.
 
 use crate::check::{self, Checker, Observed, Violation};
 use crate::cluster::Cluster;
@@ -15,19 +15,19 @@ use orbweave_core::messages::MessageOutput;
 use orbweave_model::plant::{self, HandoverDefect, Plant};
 use serde::Serialize;
 
-/// Searches a defect.
+/// Number of searches per defect.
 pub const STARTS: u32 = 10;
-/// Seeds of one search, and from the start of one to that of the next.
+/// Maximum number of seeds per search, which is also the distance between the first seeds of two searches.
 pub const SEEDS_MAX: u32 = 1_000;
-/// Notices what differs between two runs of one seed.
-const TRACE: &str = "trace";
+/// Name of the check that compares two runs of the same seed.
+const TRACE_CHECKER: &str = "trace";
 
-/// Reports what a scenario expects and does not get.
-const EXPECTATION: &str = "expectation";
+/// Name of the checker that reports unmet expectations of a scenario.
+const EXPECTATION_CHECKER: &str = "expectation";
 
-/// The scenario in which a defect shows, where drawn runs have nothing that it concerns.
-const fn scenario_of(plant: Plant) -> Option<&'static str> {
-    match plant {
+/// Returns the scenario that exposes a defect, if randomly generated runs do not exercise it.
+const fn scenario_for_defect(defect: Plant) -> Option<&'static str> {
+    match defect {
         Plant::LeaseFromTheAnswer => Some(include_str!("../scenarios/exclusive-late-answers.toml")),
         Plant::VoterForgets => Some(include_str!("../scenarios/exclusive-restarts.toml")),
         Plant::FenceUnchecked | Plant::FollowsUnsealed => {
@@ -42,18 +42,18 @@ const fn scenario_of(plant: Plant) -> Option<&'static str> {
     }
 }
 
-/// How a defect shows.
+/// The violation by which a defect is detected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Sign {
-    /// Who notices it.
+    /// Name of the checker that detects the defect.
     pub checker: &'static str,
-    /// What the checker then says, in part.
+    /// A substring of the checker's message.
     pub words: &'static str,
 }
 
-/// How a defect shows that is noticed for the right reason.
-pub const fn sign_of(plant: Plant) -> Sign {
-    let (checker, words) = match plant {
+/// Returns the violation that a defect is expected to cause.
+pub const fn sign_of(defect: Plant) -> Sign {
+    let (checker, words) = match defect {
         Plant::SmallerReadingWins => ("records", "takes the place of the newer"),
         Plant::AnotherAuthorSupersedes => ("records", "and it does not know of it"),
         Plant::DeletionForgotten => ("records", "and it does not know of it"),
@@ -68,7 +68,7 @@ pub const fn sign_of(plant: Plant) -> Sign {
         Plant::LastRangeDropped => ("reconciled", "lacks"),
         Plant::HoldBackOff => ("records", "before its time"),
         Plant::SignatureUnchecked => ("records", "nobody signed"),
-        Plant::HashOrder => (TRACE, ""),
+        Plant::HashOrder => (TRACE_CHECKER, ""),
         Plant::GateIgnored => ("rollouts", "before its turn"),
         Plant::RollbackUndone => ("rollouts", "was taken back"),
         Plant::SplitZoneCountedOnce => ("allotments", "holds for another"),
@@ -79,8 +79,8 @@ pub const fn sign_of(plant: Plant) -> Sign {
         }
         Plant::TakeoverReadsOne | Plant::ReceiptFromOne => ("jobs", "and now"),
         Plant::FenceUnchecked => ("keepers", "which is older than"),
-        Plant::StopAfterIgnored => (EXPECTATION, "instances of"),
-        Plant::SurrogateStays => (EXPECTATION, "covered"),
+        Plant::StopAfterIgnored => (EXPECTATION_CHECKER, "instances of"),
+        Plant::SurrogateStays => (EXPECTATION_CHECKER, "covered"),
         Plant::CustodyEndsEarly => ("messages", "never got"),
         Plant::ReadFromOne | Plant::PromiseBroken => ("stores", "not linearizable"),
     };
@@ -91,14 +91,14 @@ pub const fn sign_of(plant: Plant) -> Sign {
 #[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Defect {
-    /// One that the general swarm or a scenario shows.
+    /// A defect that the general swarm or a scenario exposes.
     General(Plant),
-    /// One that the swarm of stored data shows.
+    /// A defect that the stored-data swarm exposes.
     Handover(HandoverDefect),
 }
 
 impl Defect {
-    /// All of them.
+    /// Returns all defects.
     pub fn all() -> impl Iterator<Item = Self> {
         Plant::ALL
             .into_iter()
@@ -106,7 +106,7 @@ impl Defect {
             .chain(HandoverDefect::ALL.iter().copied().map(Self::Handover))
     }
 
-    /// Its name, in reports.
+    /// Returns the defect's name, as shown in reports.
     pub const fn name(self) -> &'static str {
         match self {
             Self::General(plant) => plant.name(),
@@ -114,9 +114,9 @@ impl Defect {
         }
     }
 
-    const fn sign(self) -> Sign {
+    const fn expected_violation(self) -> Sign {
         match self {
-            Self::General(plant) => sign_of(plant),
+            Self::General(defect) => sign_of(defect),
             Self::Handover(HandoverDefect::SkipsObjects) => {
                 Sign { checker: "handover", words: "lacks the bytes" }
             }
@@ -124,7 +124,7 @@ impl Defect {
         }
     }
 
-    /// Like [`search`].
+    /// Injects this defect and searches for it, like [`search`].
     pub fn search(self, start: u32, seeds_max: u32, options: &RunOptions) -> Option<(u32, String)> {
         let defect = match self {
             Self::General(plant) => return search(plant, start, seeds_max, options),
@@ -132,109 +132,122 @@ impl Defect {
         };
         let run = |seed| Run::of_scenario(Scenario::draw_data(seed, &options.faults), seed);
         HandoverDefect::inject(Some(defect));
-        let found = first(start, seeds_max, |seed| shows(run(seed), self.sign()));
+        let found = first_detecting_seed(start, seeds_max, |seed| {
+            find_violation(run(seed), self.expected_violation())
+        });
         HandoverDefect::inject(None);
         found
     }
 
-    /// Like [`PlantReport::of`].
+    /// Summarizes the searches for this defect, like [`PlantReport::of`].
     pub fn report(self, mut searches: Vec<Option<u32>>) -> PlantReport {
-        // One that found nothing is longer than any other.
+        // Unsuccessful searches sort last.
         searches.sort_by_key(|seeds| seeds.unwrap_or(u32::MAX));
         PlantReport {
             name: self.name(),
             caught: !searches.is_empty() && searches.iter().all(Option::is_some),
-            checker: self.sign().checker,
+            checker: self.expected_violation().checker,
             median_seeds: searches.get(searches.len() / 2).copied().flatten().unwrap_or(SEEDS_MAX),
         }
     }
 }
 
-/// How a defect was noticed.
+/// The results of the searches for an injected defect.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct PlantReport {
-    /// The defect.
+    /// Name of the defect.
     pub name: &'static str,
-    /// Whether each search found it.
+    /// Whether every search detected the defect.
     pub caught: bool,
-    /// Who noticed it.
+    /// Name of the checker that is expected to detect the defect.
     pub checker: &'static str,
-    /// How many seeds it took, at the median of the searches.
+    /// Median number of seeds that a search needed.
     pub median_seeds: u32,
 }
 
 impl PlantReport {
-    /// What came of the searches for a defect: after how many seeds each found it.
-    pub fn of(plant: Plant, searches: Vec<Option<u32>>) -> Self {
-        Defect::General(plant).report(searches)
+    /// Summarizes the searches for a defect. Each entry is the number of seeds that a search needed, or
+    /// `None` if it failed.
+    pub fn of(defect: Plant, searches: Vec<Option<u32>>) -> Self {
+        Defect::General(defect).report(searches)
     }
 }
 
-/// Plants a defect into this thread and looks for it: which seed of this search showed
-/// it, counted from one, and what the checker said. Nothing is planted afterwards.
-pub fn search(plant: Plant, start: u32, seeds_max: u32, options: &RunOptions) -> Option<(u32, String)> {
-    let shows =
-        |seed| if plant == Plant::HashOrder { differs(seed, options) } else { seen(plant, seed, options) };
-    plant::sow(Some(plant));
-    let found = first(start, seeds_max, shows);
+/// Injects a defect in this thread and runs seeds until it is detected. Returns the number of seeds run and
+/// the checker's message. The defect is removed afterwards.
+pub fn search(defect: Plant, start: u32, seeds_max: u32, options: &RunOptions) -> Option<(u32, String)> {
+    let shows = |seed| {
+        if defect == Plant::HashOrder {
+            detect_nondeterminism(seed, options)
+        } else {
+            detect_with_seed(defect, seed, options)
+        }
+    };
+    plant::sow(Some(defect));
+    let found = first_detecting_seed(start, seeds_max, shows);
     plant::sow(None);
     found
 }
 
-/// The first seed of a search that shows something.
-fn first(start: u32, seeds_max: u32, shows: impl Fn(u64) -> Option<String>) -> Option<(u32, String)> {
+/// Returns the one-based position of the first seed in search `start` for which `detect` returns a message,
+/// and that message.
+fn first_detecting_seed(
+    start: u32,
+    seeds_max: u32,
+    detect: impl Fn(u64) -> Option<String>,
+) -> Option<(u32, String)> {
     let from = u64::from(start) * u64::from(SEEDS_MAX);
-    (0..seeds_max).find_map(|k| Some((k + 1, shows(from + u64::from(k))?)))
+    (0..seeds_max).find_map(|k| Some((k + 1, detect(from + u64::from(k))?)))
 }
 
-/// What the run of a seed shows of a defect.
-fn seen(plant: Plant, seed: u64, options: &RunOptions) -> Option<String> {
-    let run = match scenario_of(plant) {
+/// Runs one seed and returns the defect's expected violation, if it occurs.
+fn detect_with_seed(defect: Plant, seed: u64, options: &RunOptions) -> Option<String> {
+    let run = match scenario_for_defect(defect) {
         Some(text) => Run::of(Schedule::parse(text).ok()?, seed),
         None => Run::new(seed, options),
     };
-    shows(run, sign_of(plant))
+    find_violation(run, sign_of(defect))
 }
 
-/// The violation with this sign, if a run has one.
-fn shows(run: Run, sign: Sign) -> Option<String> {
+/// Executes a run and returns the violation that matches `sign`, if any.
+fn find_violation(run: Run, sign: Sign) -> Option<String> {
     let checker = check::with_an_end().into_iter().find(|checker| checker.name() == sign.checker);
-    let watch = |checker| Box::new(Only { checker, words: sign.words }) as Box<dyn Checker>;
+    let watch = |checker| Box::new(FilteredChecker { checker, substring: sign.words }) as Box<dyn Checker>;
     let run = run.watched_by(checker.into_iter().map(watch).collect());
-    // Of what a scenario expects something else may fail first.
-    let report = if sign.checker == EXPECTATION { run } else { run.until_broken() }.execute();
-    let is_it =
+    // Another expectation of the scenario may fail first, so do not stop at the first violation.
+    let report = if sign.checker == EXPECTATION_CHECKER { run } else { run.until_broken() }.execute();
+    let is_match =
         |violation: &&Violation| violation.checker == sign.checker && violation.words.contains(sign.words);
-    report.violations.iter().find(is_it).map(ToString::to_string)
+    report.violations.iter().find(is_match).map(ToString::to_string)
 }
 
-/// What differs from run to run shows by running twice.
-fn differs(seed: u64, options: &RunOptions) -> Option<String> {
+/// Detects nondeterminism by running a seed twice and comparing the traces.
+fn detect_nondeterminism(seed: u64, options: &RunOptions) -> Option<String> {
     let trace = || Run::new(seed, options).watched_by(Vec::new()).execute().trace;
     let (one, other) = (trace(), trace());
-    (one != other).then(|| format!("seed {seed} gives {one}, and {other} the next time"))
+    (one != other).then(|| format!("seed {seed} produced trace {one} in one run and {other} in the next"))
 }
 
-/// A checker, of which only what it says in these words counts.
-struct Only {
+/// A wrapper that reports only those violations of a checker that contain a given substring.
+struct FilteredChecker {
     checker: Box<dyn Checker>,
-    words: &'static str,
+    substring: &'static str,
 }
 
-impl Only {
-    fn heed(&self, outcome: Result<(), String>) -> Result<(), String> {
-        outcome.or_else(|words| if words.contains(self.words) { Err(words) } else { Ok(()) })
+impl FilteredChecker {
+    fn filter_outcome(&self, outcome: Result<(), String>) -> Result<(), String> {
+        outcome.or_else(|message| if message.contains(self.substring) { Err(message) } else { Ok(()) })
     }
 }
 
-impl Checker for Only {
+impl Checker for FilteredChecker {
     fn name(&self) -> &'static str {
         self.checker.name()
     }
 
     fn observe(&mut self, cluster: &Cluster, host: usize, event: &Observed<'_>) -> Result<(), String> {
         let outcome = self.checker.observe(cluster, host, event);
-        self.heed(outcome)
+        self.filter_outcome(outcome)
     }
 
     fn observe_message(
@@ -244,12 +257,12 @@ impl Checker for Only {
         output: &MessageOutput,
     ) -> Result<(), String> {
         let outcome = self.checker.observe_message(cluster, host, output);
-        self.heed(outcome)
+        self.filter_outcome(outcome)
     }
 
     fn at_end(&mut self, cluster: &Cluster) -> Result<(), String> {
         let outcome = self.checker.at_end(cluster);
-        self.heed(outcome)
+        self.filter_outcome(outcome)
     }
 }
 
@@ -258,15 +271,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_search_counts_its_seeds_and_gives_up_at_its_bound() {
+    fn a_search_counts_its_seeds_and_stops_at_its_limit() {
         let tenth = |seed: u64| (seed % 10 == 9).then(String::new);
-        assert_eq!(first(0, SEEDS_MAX, tenth), Some((10, String::new())));
-        assert_eq!(first(3, SEEDS_MAX, tenth), Some((10, String::new())));
-        assert_eq!(first(0, 9, tenth), None);
+        assert_eq!(first_detecting_seed(0, SEEDS_MAX, tenth), Some((10, String::new())));
+        assert_eq!(first_detecting_seed(3, SEEDS_MAX, tenth), Some((10, String::new())));
+        assert_eq!(first_detecting_seed(0, 9, tenth), None);
     }
 
     #[test]
-    fn a_search_that_found_nothing_is_told() {
+    fn an_unsuccessful_search_is_reported() {
         let report = |searches: &[Option<u32>]| PlantReport::of(Plant::HoldBackOff, searches.to_vec());
         assert!(report(&[Some(1), Some(9), Some(4)]).caught);
         assert_eq!(report(&[Some(1), Some(9), Some(4)]).median_seeds, 4);
@@ -276,24 +289,29 @@ mod tests {
     }
 
     #[test]
-    fn each_defect_has_a_checker_that_watches_for_it() {
+    fn each_defect_names_an_existing_checker() {
         let known: Vec<&str> = check::with_an_end().iter().map(|checker| checker.name()).collect();
-        for plant in Defect::all() {
-            let Sign { checker, .. } = plant.sign();
-            let is_known = [TRACE, EXPECTATION].contains(&checker) || known.contains(&checker);
-            assert!(is_known, "{}: {checker}", plant.name());
+        for defect in Defect::all() {
+            let Sign { checker, .. } = defect.expected_violation();
+            let is_known =
+                [TRACE_CHECKER, EXPECTATION_CHECKER].contains(&checker) || known.contains(&checker);
+            assert!(is_known, "{}: {checker}", defect.name());
         }
     }
 
-    /// Two of them, quick ones: all are run by `simnet plants`.
+    /// Covers two defects that are quick to detect. `simnet plants` covers all of them.
     #[test]
-    fn what_is_planted_is_noticed_and_what_is_not_is_not() {
+    fn a_defect_is_detected_only_while_injected() {
         let faults = crate::FaultOptions { faults_s: 60, ..crate::FaultOptions::default() };
         let options = RunOptions { nodes: 6, faults };
-        for plant in [Plant::SmallerReadingWins, Plant::HashOrder] {
-            assert!(search(plant, 0, 5, &options).is_some(), "{}", plant.name());
+        for defect in [Plant::SmallerReadingWins, Plant::HashOrder] {
+            assert!(search(defect, 0, 5, &options).is_some(), "{}", defect.name());
         }
-        assert_eq!(seen(Plant::SmallerReadingWins, 0, &options), None, "nothing is planted any more");
-        assert_eq!(differs(0, &options), None, "nothing is planted any more");
+        assert_eq!(
+            detect_with_seed(Plant::SmallerReadingWins, 0, &options),
+            None,
+            "the defect has been removed"
+        );
+        assert_eq!(detect_nondeterminism(0, &options), None, "the defect has been removed");
     }
 }

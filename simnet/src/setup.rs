@@ -7,12 +7,13 @@ use crate::host::HostOptions;
 use crate::link::{Topology, Uniform};
 
 impl Cluster {
-    /// `count` nodes, of which each has been told the address of the first.
+    /// Creates and starts `count` nodes, each of which is given the address of the first.
     pub fn of(count: usize, seed: u64, faults: Faults) -> Self {
         Self::with(vec![HostOptions::default(); count], seed, faults)
     }
 
-    /// Nodes made as said, of which each has been told the address of the first of its zone.
+    /// Creates and starts nodes with the given options. Each is given the address of the first host in its
+    /// zone.
     pub fn with(hosts: Vec<HostOptions>, seed: u64, faults: Faults) -> Self {
         let mut cluster = Self::strangers(hosts, seed, faults);
         for i in 0..cluster.hosts.len() {
@@ -21,13 +22,13 @@ impl Cluster {
         cluster
     }
 
-    /// Hosts that are off and know of nobody.
+    /// Creates stopped hosts that have no peer addresses.
     pub fn strangers(hosts: Vec<HostOptions>, seed: u64, faults: Faults) -> Self {
         let topology = Uniform::new(faults.link.clone());
         Self::across(topology, hosts, seed, faults)
     }
 
-    /// Hosts that are off and know of nobody, with links as a topology says.
+    /// Creates stopped hosts that have no peer addresses, with links defined by `topology`.
     pub fn across(
         topology: impl Topology + 'static,
         hosts: Vec<HostOptions>,

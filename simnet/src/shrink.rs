@@ -1,27 +1,26 @@
-//! Making a failing schedule short, by itself.
+//! Minimises a failing schedule automatically.
 //!
-//! Delta debugging (Zeller and Hildebrandt, Simplifying and Isolating Failure-Inducing
-//! Input, 2002): leave out ever smaller parts of the events, then hosts, then time, as
-//! long as the same checker still notices something, until nothing can be left out.
+//! Uses delta debugging (Zeller and Hildebrandt, Simplifying and Isolating Failure-Inducing Input, 2002): it
+//! removes ever smaller groups of events, then hosts, then time, for as long as the same checker still fails.
 
 use crate::schedule::{Action, Hosts, Schedule};
 
-/// Makes a schedule shorter as long as `fails` holds, which runs it.
+/// Minimises a schedule. `fails` runs a candidate and returns whether it still fails.
 pub fn shrink(schedule: Schedule, mut fails: impl FnMut(&Schedule) -> bool) -> Schedule {
     let mut best = schedule;
     loop {
         let before = size(&best);
-        events(&mut best, &mut fails);
+        shrink_events(&mut best, &mut fails);
         simplify(&mut best, &mut fails);
-        hosts(&mut best, &mut fails);
-        duration(&mut best, &mut fails);
+        shrink_hosts(&mut best, &mut fails);
+        shrink_duration(&mut best, &mut fails);
         if size(&best) >= before {
             return best;
         }
     }
 }
 
-/// What gets smaller: events, the hosts that they name, hosts, and milliseconds.
+/// Returns the size to minimise: events, host names in events, hosts and their settings, and milliseconds.
 fn size(schedule: &Schedule) -> (usize, usize, usize, u64) {
     let named = schedule.events.iter().map(|event| event.action.hosts().len()).sum();
     let features =
@@ -29,7 +28,11 @@ fn size(schedule: &Schedule) -> (usize, usize, usize, u64) {
     (schedule.events.len(), named, schedule.hosts.len() + features, schedule.faults_end_ms())
 }
 
-fn attempt(best: &mut Schedule, candidate: Schedule, fails: &mut impl FnMut(&Schedule) -> bool) -> bool {
+fn try_candidate(
+    best: &mut Schedule,
+    candidate: Schedule,
+    fails: &mut impl FnMut(&Schedule) -> bool,
+) -> bool {
     let better = candidate != *best && fails(&candidate);
     if better {
         *best = candidate;
@@ -37,22 +40,22 @@ fn attempt(best: &mut Schedule, candidate: Schedule, fails: &mut impl FnMut(&Sch
     better
 }
 
-/// The ddmin of the paper: complements of ever finer parts.
-fn events(best: &mut Schedule, fails: &mut impl FnMut(&Schedule) -> bool) {
+/// Removes events with the paper's ddmin algorithm, testing the complements of ever smaller chunks.
+fn shrink_events(best: &mut Schedule, fails: &mut impl FnMut(&Schedule) -> bool) {
     let mut parts = 2;
     while !best.events.is_empty() {
         let count = best.events.len();
         let part = count.div_ceil(parts);
-        let mut begin = 0;
+        let mut start = 0;
         let mut smaller = false;
-        while begin < best.events.len() {
+        while start < best.events.len() {
             let mut candidate = best.clone();
-            let end = (begin + part).min(candidate.events.len());
-            candidate.events.drain(begin..end);
-            if attempt(best, candidate, fails) {
+            let end = (start + part).min(candidate.events.len());
+            candidate.events.drain(start..end);
+            if try_candidate(best, candidate, fails) {
                 smaller = true;
             } else {
-                begin += part;
+                start += part;
             }
         }
         if part == 1 && !smaller {
@@ -62,7 +65,7 @@ fn events(best: &mut Schedule, fails: &mut impl FnMut(&Schedule) -> bool) {
     }
 }
 
-/// Leaves out hosts of events that name several, and what is not usual about the mesh.
+/// Removes hosts from events that name several, and resets non-default settings of the mesh.
 fn simplify(best: &mut Schedule, fails: &mut impl FnMut(&Schedule) -> bool) {
     for k in 0..best.events.len() {
         let mut n = 0;
@@ -71,12 +74,12 @@ fn simplify(best: &mut Schedule, fails: &mut impl FnMut(&Schedule) -> bool) {
             if !drop_name(&mut candidate.events[k].action, n) {
                 break;
             }
-            if !attempt(best, candidate, fails) {
+            if !try_candidate(best, candidate, fails) {
                 n += 1;
             }
         }
     }
-    let plain: [fn(&mut Schedule); 7] = [
+    let simplifications: [fn(&mut Schedule); 7] = [
         |s| s.calm_s = None,
         |s| s.links.gossip = true,
         |s| s.links = crate::schedule::Net { gossip: s.links.gossip, ..Default::default() },
@@ -85,21 +88,22 @@ fn simplify(best: &mut Schedule, fails: &mut impl FnMut(&Schedule) -> bool) {
         |s| s.hosts.iter_mut().for_each(|host| host.certified_hours_ago = None),
         |s| s.hosts.iter_mut().for_each(|host| host.labels.clear()),
     ];
-    for change in plain {
+    for change in simplifications {
         let mut candidate = best.clone();
         change(&mut candidate);
-        attempt(best, candidate, fails);
+        try_candidate(best, candidate, fails);
     }
 }
 
-/// Leaves the n-th name of a list out; says whether there was one that could be spared.
+/// Removes the `n`-th host from an action's list, unless it is the only one. Returns whether a host was
+/// removed.
 fn drop_name(action: &mut Action, n: usize) -> bool {
     let drop = |list: &mut Vec<String>| {
-        let may = list.len() > 1 && n < list.len();
-        if may {
+        let can_remove = list.len() > 1 && n < list.len();
+        if can_remove {
             list.remove(n);
         }
-        may
+        can_remove
     };
     match action {
         Action::Crash(list)
@@ -113,9 +117,9 @@ fn drop_name(action: &mut Action, n: usize) -> bool {
     }
 }
 
-/// Leaves hosts out that no event names, the last ones first.
-fn hosts(best: &mut Schedule, fails: &mut impl FnMut(&Schedule) -> bool) {
-    expand(best);
+/// Removes hosts that no event refers to, starting with the last.
+fn shrink_hosts(best: &mut Schedule, fails: &mut impl FnMut(&Schedule) -> bool) {
+    expand_host_groups(best);
     let mut k = best.hosts.len();
     while k > 0 {
         k -= 1;
@@ -124,13 +128,13 @@ fn hosts(best: &mut Schedule, fails: &mut impl FnMut(&Schedule) -> bool) {
         if !named && best.hosts.len() > 1 {
             let mut candidate = best.clone();
             candidate.hosts.remove(k);
-            attempt(best, candidate, fails);
+            try_candidate(best, candidate, fails);
         }
     }
 }
 
-/// One entry a host.
-fn expand(schedule: &mut Schedule) {
+/// Splits host groups into one entry per host.
+fn expand_host_groups(schedule: &mut Schedule) {
     let split = |group: &Hosts| -> Vec<Hosts> {
         let one = |(k, name)| Hosts {
             name,
@@ -149,20 +153,20 @@ fn expand(schedule: &mut Schedule) {
     schedule.hosts = schedule.hosts.iter().flat_map(split).collect();
 }
 
-/// Ends the first phase with its last event, and moves events together.
-fn duration(best: &mut Schedule, fails: &mut impl FnMut(&Schedule) -> bool) {
+/// Ends the fault phase at its last event, and shortens the gaps between events.
+fn shrink_duration(best: &mut Schedule, fails: &mut impl FnMut(&Schedule) -> bool) {
     let mut candidate = best.clone();
     candidate.faults_s = candidate.events.last().map_or(0, |event| event.at_ms.div_ceil(1_000));
-    attempt(best, candidate, fails);
+    try_candidate(best, candidate, fails);
     for k in 0..best.events.len() {
         let before = if k == 0 { 0 } else { best.events[k - 1].at_ms };
         let gap = best.events[k].at_ms - before;
         for keep in [gap / 8, gap / 2] {
             let mut candidate = best.clone();
-            let less = best.events[k].at_ms - before - keep;
-            candidate.events[k..].iter_mut().for_each(|event| event.at_ms -= less);
-            candidate.faults_s = candidate.faults_s.saturating_sub(less / 1_000);
-            if less > 500 && attempt(best, candidate, fails) {
+            let reduction = best.events[k].at_ms - before - keep;
+            candidate.events[k..].iter_mut().for_each(|event| event.at_ms -= reduction);
+            candidate.faults_s = candidate.faults_s.saturating_sub(reduction / 1_000);
+            if reduction > 500 && try_candidate(best, candidate, fails) {
                 break;
             }
         }
@@ -175,18 +179,18 @@ mod tests {
     use crate::schedule::FaultOptions;
 
     #[test]
-    fn what_is_left_is_what_the_failure_needs_and_no_more() {
+    fn shrinking_keeps_only_the_events_needed_for_the_failure() {
         let drawn =
             Schedule::draw(5, 20, &FaultOptions { kind_on_ppm: 1_000_000, ..FaultOptions::default() });
-        let needs = |schedule: &Schedule| {
+        let fails = |schedule: &Schedule| {
             let crash = schedule.events.iter().position(
                 |e| matches!(&e.action, Action::Crash(nodes) if nodes.contains(&"node-3".to_owned())),
             );
             let frozen = schedule.events.iter().rposition(|e| matches!(&e.action, Action::Freeze(_)));
             crash.zip(frozen).is_some_and(|(a, b)| a < b)
         };
-        assert!(needs(&drawn), "the seed must contain what is looked for");
-        let small = shrink(drawn, needs);
+        assert!(fails(&drawn), "the seed's schedule must contain the failing pattern");
+        let small = shrink(drawn, fails);
         assert_eq!(small.events.len(), 2, "{}", small.to_toml());
         assert!(small.hosts.len() <= 2, "{}", small.to_toml());
         assert!(small.faults_end_ms() < 60_000, "{}", small.to_toml());

@@ -1,5 +1,5 @@
-//! One hash of everything that nodes put out: fields of fixed size, and the bytes that
-//! travel, so that it is the same on any machine.
+//! Hashes all node outputs. Only fixed-size fields and wire bytes are hashed, so the result is the same on
+//! every machine.
 
 use orbweave_core::durability::StoreEvent;
 use orbweave_core::io::Write;
@@ -7,10 +7,11 @@ use orbweave_core::messages::MessageOutput;
 use orbweave_core::{Event, Output};
 use orbweave_model::{Hash, Mono};
 
-/// Hashed at once: BLAKE3 works on many kilobytes in parallel, on one at a time it does not.
+/// Number of bytes to buffer before hashing. BLAKE3 only processes data in parallel when given many kilobytes
+/// at a time.
 const BATCH_BYTES: usize = 128 << 10;
 
-/// What was put out so far.
+/// A running hash of all outputs so far.
 #[derive(Debug, Default)]
 pub(crate) struct Trace {
     hasher: blake3::Hasher,
@@ -19,19 +20,19 @@ pub(crate) struct Trace {
 }
 
 impl Trace {
-    /// The hash of one output.
-    pub fn of(output: &Output) -> Hash {
+    /// Returns the hash of a single output.
+    pub fn hash_output(output: &Output) -> Hash {
         let mut one = Self::default();
         one.add(Mono(0), 0, output);
         one.hash()
     }
 
-    /// The hash of all so far.
+    /// Returns the hash of all outputs so far.
     pub fn hash(&self) -> Hash {
         Hash(*self.hasher.clone().update(&self.batch).finalize().as_bytes())
     }
 
-    /// How many outputs there were.
+    /// Returns the number of outputs so far.
     pub fn outputs(&self) -> u64 {
         self.outputs
     }
@@ -49,9 +50,9 @@ impl Trace {
                 self.word(u64::from(run.lot) << 32 | u64::from(run.width));
                 self.bytes(run.release.bytes());
             }
-            Output::StopLot { job, lot } => {
+            Output::StopLot { job, lot: batch_index } => {
                 self.tag(19).bytes(job.as_str().as_bytes());
-                self.word(u64::from(*lot));
+                self.word(u64::from(*batch_index));
             }
             Output::Vault { id, result } => {
                 self.tag(21).word(id.0);
@@ -102,7 +103,7 @@ impl Trace {
                 self.word(start.memory_bytes);
                 self.word(start.call_time.as_nanos() as u64);
                 self.word(u64::from(start.concurrency));
-                self.maybe(start.health.as_deref(), |trace, path| trace.bytes(path.as_bytes()));
+                self.optional(start.health.as_deref(), |trace, path| trace.bytes(path.as_bytes()));
             }
             Output::Stop { instance } => self.tag(10).bytes(format!("{instance:?}").as_bytes()),
             Output::Persist { batch, writes } => {
@@ -116,10 +117,10 @@ impl Trace {
             Output::Notify(event) => self.event(event),
             Output::RoutesChanged => drop(self.tag(14)),
         }
-        self.compress();
+        self.flush_if_full();
     }
 
-    /// Adds what a host wants done about messages.
+    /// Adds a messaging output of a host.
     pub fn add_message(&mut self, time: Mono, host: u32, output: &MessageOutput) {
         self.outputs += 1;
         self.word(time.0);
@@ -135,19 +136,19 @@ impl Trace {
             }
             other => self.bytes(format!("{other:?}").as_bytes()),
         }
-        self.compress();
+        self.flush_if_full();
     }
 
-    /// Adds what a host wants done about shared stores.
+    /// Adds a shared-store event of a host.
     pub fn add_store(&mut self, time: Mono, host: u32, output: &StoreEvent) {
         self.outputs += 1;
         self.word(time.0);
         self.word(u64::from(host));
         self.tag(24).bytes(format!("{output:?}").as_bytes());
-        self.compress();
+        self.flush_if_full();
     }
 
-    fn compress(&mut self) {
+    fn flush_if_full(&mut self) {
         if self.batch.len() >= BATCH_BYTES {
             self.hasher.update(&self.batch);
             self.batch.clear();
@@ -176,18 +177,18 @@ impl Trace {
 
     fn event(&mut self, event: &Event) {
         self.tag(13).tag(event.kind as u8).bytes(event.text.as_bytes());
-        self.maybe(event.cause.as_deref(), |trace, cause| trace.bytes(cause.as_bytes()));
-        self.maybe(event.workload.as_ref(), |trace, name| trace.bytes(name.as_str().as_bytes()));
-        self.maybe(event.slot, |trace, slot| trace.word(u64::from(slot)));
-        self.maybe(event.epoch, Self::word);
-        self.maybe(event.instance, |trace, run| trace.bytes(format!("{run:?}").as_bytes()));
-        self.maybe(event.about, |trace, node| {
+        self.optional(event.cause.as_deref(), |trace, cause| trace.bytes(cause.as_bytes()));
+        self.optional(event.workload.as_ref(), |trace, name| trace.bytes(name.as_str().as_bytes()));
+        self.optional(event.slot, |trace, slot| trace.word(u64::from(slot)));
+        self.optional(event.epoch, Self::word);
+        self.optional(event.instance, |trace, run| trace.bytes(format!("{run:?}").as_bytes()));
+        self.optional(event.about, |trace, node| {
             trace.id(node.as_bytes());
         });
-        self.maybe(event.took, |trace, took| trace.word(took.as_nanos() as u64));
+        self.optional(event.took, |trace, took| trace.word(took.as_nanos() as u64));
     }
 
-    fn maybe<T>(&mut self, value: Option<T>, add: impl FnOnce(&mut Self, T)) {
+    fn optional<T>(&mut self, value: Option<T>, add: impl FnOnce(&mut Self, T)) {
         self.tag(u8::from(value.is_some()));
         if let Some(value) = value {
             add(self, value);

@@ -1,4 +1,4 @@
-//! The papers of a mesh: genesis, keys, certificates, releases, signed by known keys.
+//! Deterministic keys and signed documents for a simulated mesh: genesis, certificates, releases and records.
 
 use orbweave_core::WorkloadSpec;
 use orbweave_core::cordon::Cordon;
@@ -24,9 +24,9 @@ const DAY: Duration = Duration::from_secs(24 * 3_600);
 pub struct World {
     /// The genesis document.
     pub genesis: Vec<u8>,
-    /// The mesh.
+    /// The mesh's ID.
     pub mesh: MeshId,
-    /// May deploy.
+    /// The operator key, which may deploy workloads.
     pub operator: SecretKey,
     root: SecretKey,
     admission: SecretKey,
@@ -35,7 +35,7 @@ pub struct World {
 }
 
 impl World {
-    /// The papers that this seed gives.
+    /// Derives a mesh's keys and genesis document from a seed.
     pub fn new(seed: u64) -> Self {
         let key = |role: &str| {
             SecretKey::from_bytes(Hash::of(format!("{role} of simulated mesh {seed}").as_bytes()).0)
@@ -58,54 +58,62 @@ impl World {
             salt: [1; 16],
         };
         let genesis = genesis.sign(&[&root]);
-        let mesh = Genesis::verify(&genesis, None, &Strict).expect("our own genesis").0;
+        let mesh =
+            Genesis::verify(&genesis, None, &Strict).expect("a freshly signed genesis document is valid").0;
         Self { genesis, mesh, operator, root, admission, publisher, second_publisher }
     }
 
-    /// The key of a node.
+    /// Returns the key of the node with this name.
     pub fn node_key(&self, name: &str) -> SecretKey {
         SecretKey::from_bytes(Hash::of(&[self.mesh.as_bytes(), name.as_bytes()].concat()).0)
     }
 
-    /// A node's certificate of 90 days, issued so long before the beginning.
+    /// Returns a 90-day node certificate, issued `ago` before the start of the run.
     pub fn certificate(&self, name: &str, ago: Duration) -> Vec<u8> {
-        let (mesh, genesis) = Genesis::verify(&self.genesis, None, &Strict).expect("our own genesis");
+        let (mesh, genesis) = Genesis::verify(&self.genesis, None, &Strict)
+            .expect("a freshly signed genesis document is valid");
         let authority = Authority::new(mesh, genesis);
         let node = self.node_key(name).node_id();
         Certificate::draft(&authority, node, name, self.admission.public(), BEGIN - ago, Some(DAY * 90), 1)
-            .expect("a certificate within its bounds")
+            .expect("the certificate is within the limits")
             .issue(&self.admission)
     }
 
-    /// The key that lets nodes in.
+    /// Returns the admission key, which signs certificates.
     pub fn admission_key(&self) -> SecretKey {
         self.admission.clone()
     }
 
-    /// The key that signs releases.
+    /// Returns the public key of the publisher that signs releases.
     pub fn publisher_key(&self) -> PublicKey {
         self.publisher.public()
     }
 
-    /// The key of another one who signs releases, and may be revoked without harm to the rest.
+    /// Returns the public key of a second publisher, which can be revoked without affecting other releases.
     pub fn second_publisher_key(&self) -> PublicKey {
         self.second_publisher.public()
     }
 
-    /// A signed release.
+    /// Returns a release signed by the first publisher.
     pub fn release(&self, name: &str, sequence: u64, not_before: Wall, expires: Wall) -> Vec<u8> {
-        self.statement(name, sequence, not_before, expires).sign(&self.publisher)
+        self.release_statement(name, sequence, not_before, expires).sign(&self.publisher)
     }
 
-    /// A signed release of a component of this size, valid for the run, by the first
-    /// publisher or the second.
+    /// Returns a release of a component of `size` bytes that is valid for the whole run. It is signed by the
+    /// second publisher if `second` is set, and otherwise by the first.
     pub fn release_of(&self, name: &str, sequence: u64, size: u64, second: bool) -> Vec<u8> {
-        let by = if second { &self.second_publisher } else { &self.publisher };
-        let statement = self.statement(name, sequence, BEGIN - DAY, BEGIN + DAY * 30);
-        ReleaseStatement { size, publisher: by.public(), ..statement }.sign(by)
+        let signer = if second { &self.second_publisher } else { &self.publisher };
+        let statement = self.release_statement(name, sequence, BEGIN - DAY, BEGIN + DAY * 30);
+        ReleaseStatement { size, publisher: signer.public(), ..statement }.sign(signer)
     }
 
-    fn statement(&self, name: &str, sequence: u64, not_before: Wall, expires: Wall) -> ReleaseStatement {
+    fn release_statement(
+        &self,
+        name: &str,
+        sequence: u64,
+        not_before: Wall,
+        expires: Wall,
+    ) -> ReleaseStatement {
         ReleaseStatement {
             name: name.into(),
             version: format!("1.0.{sequence}"),
@@ -122,7 +130,7 @@ impl World {
         }
     }
 
-    /// A workload that any node may hold.
+    /// Returns the specification of a workload that can run on any node.
     pub fn spec(&self, name: &str, replicas: u32) -> WorkloadSpec {
         WorkloadSpec {
             deleted: false,
@@ -141,12 +149,12 @@ impl World {
         }
     }
 
-    /// A workload's record, by the operator.
+    /// Returns a workload record signed by the operator.
     pub fn record(&self, name: &str, spec: &WorkloadSpec, at: Wall) -> Vec<u8> {
         self.record_with(name, spec, &WorkloadOptions::default(), at)
     }
 
-    /// The record of one that says more.
+    /// Like [`record`](Self::record), but with additional workload options.
     pub fn record_with(
         &self,
         name: &str,
@@ -158,52 +166,53 @@ impl World {
         Record::sign(&self.operator, self.mesh, RecordKind::WORKLOAD, name, hlc, body)
     }
 
-    /// A job of so many tasks, on any node.
-    pub fn job(&self, tasks: u32, lot: u32, stewards: Vec<NodeId>) -> JobSpec {
+    /// Returns the specification of a job that can run on any node, with the given batch size and
+    /// coordinators.
+    pub fn job(&self, tasks: u32, batch_size: u32, coordinators: Vec<NodeId>) -> JobSpec {
         JobSpec {
             release: self.release("program", 1, BEGIN - DAY, BEGIN + DAY * 30).into(),
             args: Vec::new(),
             env: Vec::new(),
             tasks,
-            lot,
+            lot: batch_size,
             inputs: Vec::new(),
             requires: Selector::default(),
             need: Resources { cpu_milli: 1_000, ..self.spec("program", 1).need },
             task_ms: 10_000,
             deadline: BEGIN + DAY,
             retries: 0,
-            stewards,
+            stewards: coordinators,
             cancelled: false,
             source: None,
         }
     }
 
-    /// A job, as the ticket of one that reads what it writes names it.
+    /// Returns the reference by which another job's ticket names this job as its input.
     pub fn source(&self, name: &str, spec: &JobSpec) -> Option<Source> {
         let identity = spec.identity(&self.operator.public());
         Some(Source { job: name.parse().ok()?, identity, stewards: spec.stewards.clone() })
     }
 
-    /// A job's ticket, by the operator.
+    /// Returns a job ticket signed by the operator.
     pub fn job_ticket(&self, name: &str, spec: &JobSpec, at: Wall) -> Vec<u8> {
         let hlc = Hlc { wall: at, count: 0 };
         Record::sign(&self.operator, self.mesh, RecordKind::JOB, name, hlc, spec.encode())
     }
 
-    /// What an admission key says of a namespace.
+    /// Returns a namespace's quota record, signed by the admission key.
     pub fn quota(&self, namespace: &Namespace, quota: &Quota, at: Wall) -> Vec<u8> {
         let hlc = Hlc { wall: at, count: 0 };
         let body = quota.encode();
         Record::sign(&self.admission, self.mesh, RecordKind::QUOTA, namespace.as_str(), hlc, body)
     }
 
-    /// What an operator says of a node as a place for work.
+    /// Returns a node's cordon record, signed by the operator.
     pub fn cordon(&self, node: NodeId, cordon: &Cordon, at: Wall) -> Vec<u8> {
         let (hlc, key) = (Hlc { wall: at, count: 0 }, node.to_string());
         Record::sign(&self.operator, self.mesh, RecordKind::CORDON, &key, hlc, cordon.encode())
     }
 
-    /// An operator's request for particular voters.
+    /// Returns a record, signed by the operator, that requests specific voters for a workload.
     pub(crate) fn voter_order(&self, workload: &WorkloadName, order: &VoterOrder, at: Wall) -> Vec<u8> {
         let hlc = Hlc { wall: at, count: 0 };
         Record::sign(
@@ -216,7 +225,7 @@ impl World {
         )
     }
 
-    /// A record with which a root carries the roots' revocation of a key.
+    /// Returns a trust record that revokes `key`, signed by the root key.
     pub fn revocation(&self, key: PublicKey, at: Wall) -> Vec<u8> {
         let document = TrustStatement::Revoke { key }.sign(self.mesh, &[&self.root]);
         let hlc = Hlc { wall: at, count: 0 };

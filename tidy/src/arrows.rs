@@ -1,9 +1,9 @@
-//! The arrows between crates, as `docs/ARCHITECTURE.md` draws them.
+//! Checks dependencies between crates against the diagram in `docs/ARCHITECTURE.md`.
 
 use crate::Finding;
 use crate::metadata::Metadata;
 
-/// Each crate with the crates of the workspace that it may depend on.
+/// The workspace crates that each crate may depend on.
 pub const ALLOWED: &[(&str, &[&str])] = &[
     ("orbweave-model", &[]),
     ("orbweave-trust", &["orbweave-model"]),
@@ -142,7 +142,7 @@ pub const ALLOWED: &[(&str, &[&str])] = &[
     ("sea-watch-detect", &[]),
 ];
 
-/// The crates that decide. They link no driver, however far down.
+/// The sans-IO crates. They must not depend on an IO crate, even transitively.
 pub const SANS_IO: &[&str] = &[
     "orbweave-model",
     "orbweave-trust",
@@ -155,15 +155,16 @@ pub const SANS_IO: &[&str] = &[
     "orbweave-simnet",
 ];
 
-/// Drivers, by the beginning of their crates' names.
-pub const DRIVERS: &[&str] = &["libp2p", "quinn", "iroh", "noq", "wasmtime", "tokio", "mio", "redb"];
+/// Name prefixes of the IO and runtime crates.
+pub const IO_CRATE_PREFIXES: &[&str] =
+    &["libp2p", "quinn", "iroh", "noq", "wasmtime", "tokio", "mio", "redb"];
 
-/// Arrows that are not drawn.
-pub fn undrawn(metadata: &Metadata) -> Vec<Finding> {
+/// Finds dependencies between workspace crates that are not listed in [`ALLOWED`].
+pub fn forbidden_dependencies(metadata: &Metadata) -> Vec<Finding> {
     let mut findings = Vec::new();
     for member in metadata.members.keys() {
         let allowed = ALLOWED.iter().find(|(name, _)| name == member).map_or(&[][..], |(_, allowed)| allowed);
-        for other in metadata.direct(member) {
+        for other in metadata.direct_dependencies(member) {
             if metadata.members.contains_key(other) && !allowed.contains(&other) {
                 findings.push(Finding::new(member, format!("must not depend on {other}")));
             }
@@ -172,13 +173,13 @@ pub fn undrawn(metadata: &Metadata) -> Vec<Finding> {
     findings
 }
 
-/// Drivers that a sans-IO crate links, directly or through others.
-pub fn drivers_linked(metadata: &Metadata) -> Vec<Finding> {
+/// Finds IO crates that a sans-IO crate depends on, directly or transitively.
+pub fn io_dependencies(metadata: &Metadata) -> Vec<Finding> {
     let mut findings = Vec::new();
     for member in SANS_IO {
-        for name in metadata.linked(member) {
-            if DRIVERS.iter().any(|driver| name.starts_with(driver)) {
-                findings.push(Finding::new(*member, format!("decides, and yet links {name}")));
+        for name in metadata.transitive_dependencies(member) {
+            if IO_CRATE_PREFIXES.iter().any(|prefix| name.starts_with(prefix)) {
+                findings.push(Finding::new(*member, format!("is sans-IO, but depends on {name}")));
             }
         }
     }

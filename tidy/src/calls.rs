@@ -1,9 +1,9 @@
-//! Calls that must not be made.
+//! Checks for forbidden calls: IO in sans-IO code, and placeholder macros.
 
 use crate::Finding;
 use crate::rust_text::{code_only, lines_with, without_tests};
 
-/// The folders whose code decides, and therefore is sans-IO.
+/// The directories of the sans-IO crates.
 pub const SANS_IO: &[&str] = &[
     "mesh/model",
     "mesh/trust",
@@ -16,61 +16,64 @@ pub const SANS_IO: &[&str] = &[
     "simnet",
 ];
 
-/// What sans-IO code does not say, and why. Clippy knows most of these by their
-/// resolved path; this list also holds where clippy is not run.
-pub const AMBIENT: &[(&str, &str)] = &[
-    ("Instant::now", TIME),
-    ("SystemTime::now", TIME),
-    ("tokio::", "tasks and timers are the driver's: return an output"),
-    ("thread::", "tasks and timers are the driver's: return an output"),
-    ("thread_rng", RANDOMNESS),
-    ("rand::rng(", RANDOMNESS),
-    ("rand::random", RANDOMNESS),
-    ("OsRng", RANDOMNESS),
-    ("SysRng", RANDOMNESS),
-    ("getrandom::", RANDOMNESS),
-    ("HashMap", ORDER),
-    ("HashSet", ORDER),
-    ("RandomState", ORDER),
-    ("fs::", "files are the driver's: stage and return an output"),
-    ("File::open", "files are the driver's: stage and return an output"),
-    ("TcpStream", "sockets are the driver's: return an output"),
-    ("TcpListener", "sockets are the driver's: return an output"),
-    ("UdpSocket", "sockets are the driver's: return an output"),
-    ("env::var", "configuration comes in as an argument"),
-    ("process::Command", "processes are the driver's: return an output"),
+/// Names that are forbidden in sans-IO code, each with the reason. Clippy checks most of them by resolved
+/// path; this list also applies where Clippy is not run.
+pub const FORBIDDEN_IN_SANS_IO: &[(&str, &str)] = &[
+    ("Instant::now", TIME_ADVICE),
+    ("SystemTime::now", TIME_ADVICE),
+    ("tokio::", "tasks and timers belong in the driver: return an output"),
+    ("thread::", "tasks and timers belong in the driver: return an output"),
+    ("thread_rng", RANDOMNESS_ADVICE),
+    ("rand::rng(", RANDOMNESS_ADVICE),
+    ("rand::random", RANDOMNESS_ADVICE),
+    ("OsRng", RANDOMNESS_ADVICE),
+    ("SysRng", RANDOMNESS_ADVICE),
+    ("getrandom::", RANDOMNESS_ADVICE),
+    ("HashMap", ORDER_ADVICE),
+    ("HashSet", ORDER_ADVICE),
+    ("RandomState", ORDER_ADVICE),
+    ("fs::", "file access belongs in the driver: stage the write and return an output"),
+    ("File::open", "file access belongs in the driver: stage the write and return an output"),
+    ("TcpStream", "sockets belong in the driver: return an output"),
+    ("TcpListener", "sockets belong in the driver: return an output"),
+    ("UdpSocket", "sockets belong in the driver: return an output"),
+    ("env::var", "pass configuration as an argument"),
+    ("process::Command", "processes belong in the driver: return an output"),
 ];
 
-const TIME: &str = "time comes in as `Now`";
-const RANDOMNESS: &str = "randomness comes from the one seed";
-const ORDER: &str = "its order differs from run to run: use the BTree one";
+const TIME_ADVICE: &str = "pass the time as a `Now` argument";
+const RANDOMNESS_ADVICE: &str = "derive all randomness from the seed";
+const ORDER_ADVICE: &str = "iteration order differs between runs: use BTreeMap or BTreeSet";
 
-/// Macros that stand for work not done. Clippy denies them too, where it is run.
+/// Macros that mark unfinished work. Clippy also denies them, where it is run.
 pub const UNFINISHED: &[&str] = &["todo!", "unimplemented!", "dbg!"];
 
-/// Programs in the folder of a sans-IO crate: they have the clock, the files and the
-/// threads, and decide nothing.
-const PROGRAMS: &[&str] = &["simnet/src/bin/"];
+/// Binaries inside sans-IO crates. They may use clocks, files and threads, and contain no protocol logic.
+const BINARY_DIRS: &[&str] = &["simnet/src/bin/"];
 
-/// Defects that the simulator plants: what is forbidden elsewhere is one of them, and no
-/// program is built with them.
-const PLANTED: &str = "node/core/src/plants.rs";
+/// The file of defects that the simulator injects. It is exempt because one defect uses a forbidden call, and
+/// it is never part of a shipped binary.
+const INJECTED_DEFECTS_FILE: &str = "node/core/src/defects.rs";
 
-/// Ambient time, randomness, tasks, order and IO in a file of a sans-IO crate.
-/// Comments, literals and tests are free to mention them.
+/// Finds uses of system time, randomness, tasks, hash ordering and IO in a file of a sans-IO crate. Comments,
+/// literals and tests are ignored.
 pub fn ambient(path: &str, source: &str) -> Vec<Finding> {
-    if !is_sans_io(path) || is_test(path) || path == PLANTED {
+    if !is_sans_io(path) || is_test(path) || path == INJECTED_DEFECTS_FILE {
         return Vec::new();
     }
     let code = without_tests(&code_only(source));
     let found = |&(word, why): &(&str, &str)| {
-        let what = format!("`{word}` in sans-IO code: {why}");
-        lines_with(&code, word).into_iter().map(move |line| (line, what.clone()))
+        let message = format!("`{word}` in sans-IO code: {why}");
+        lines_with(&code, word).into_iter().map(move |line| (line, message.clone()))
     };
-    AMBIENT.iter().flat_map(found).map(|(line, what)| Finding::at(path, line, what)).collect()
+    FORBIDDEN_IN_SANS_IO
+        .iter()
+        .flat_map(found)
+        .map(|(line, message)| Finding::at(path, line, message))
+        .collect()
 }
 
-/// Placeholders, anywhere.
+/// Finds placeholder macros such as `todo!` in any source file.
 pub fn unfinished(path: &str, source: &str) -> Vec<Finding> {
     let code = code_only(source);
     UNFINISHED
@@ -81,8 +84,8 @@ pub fn unfinished(path: &str, source: &str) -> Vec<Finding> {
 }
 
 fn is_sans_io(path: &str) -> bool {
-    let inside = |folder: &str| path.strip_prefix(folder).is_some_and(|rest| rest.starts_with('/'));
-    SANS_IO.iter().any(|folder| inside(folder)) && !PROGRAMS.iter().any(|program| path.starts_with(program))
+    let inside = |dir: &str| path.strip_prefix(dir).is_some_and(|rest| rest.starts_with('/'));
+    SANS_IO.iter().any(|dir| inside(dir)) && !BINARY_DIRS.iter().any(|program| path.starts_with(program))
 }
 
 fn is_test(path: &str) -> bool {

@@ -1,74 +1,70 @@
-//! Pages that nobody can find, links that lead nowhere, commands that differ.
+//! Checks the documentation for unlinked pages, dead links, and commands that differ from CI's.
 
 use crate::Finding;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The index of the decisions, which need no link from elsewhere.
+/// Path of the index of design decisions. A decision only needs to be linked from this index.
 pub const DECISIONS_INDEX: &str = "docs/DECISIONS/README.md";
 
-/// The pages from which every other must be reachable in one step.
-pub const ENTRANCES: &[&str] = &["README.md", "docs/ARCHITECTURE.md"];
+/// The pages that must link directly to all other pages.
+pub const ENTRY_PAGES: &[&str] = &["README.md", "docs/ARCHITECTURE.md"];
 
-/// Pages under `docs/` that no entrance links, and decisions that are not indexed.
-/// `pages` are Markdown texts by path.
+/// Finds pages under `docs/` that no entry page links to, and decisions missing from the index. `pages` maps
+/// paths to Markdown text.
 pub fn unlinked(pages: &BTreeMap<String, String>) -> Vec<Finding> {
-    let linked_from = |entrances: &[&str]| -> BTreeSet<String> {
-        entrances
-            .iter()
-            .filter_map(|e| pages.get_key_value(*e))
-            .flat_map(|(p, text)| links(p, text))
-            .collect()
+    let linked_from = |sources: &[&str]| -> BTreeSet<String> {
+        sources.iter().filter_map(|e| pages.get_key_value(*e)).flat_map(|(p, text)| links(p, text)).collect()
     };
-    let from_entrances = linked_from(ENTRANCES);
+    let from_entry_pages = linked_from(ENTRY_PAGES);
     let from_index = linked_from(&[DECISIONS_INDEX]);
     let mut findings = Vec::new();
-    for page in pages.keys().filter(|p| p.starts_with("docs/") && !ENTRANCES.contains(&p.as_str())) {
+    for page in pages.keys().filter(|p| p.starts_with("docs/") && !ENTRY_PAGES.contains(&p.as_str())) {
         let is_decision = page.starts_with("docs/DECISIONS/") && page != DECISIONS_INDEX;
-        let (known, where_to) = if is_decision {
+        let (known, expected_source) = if is_decision {
             (&from_index, DECISIONS_INDEX)
         } else {
-            (&from_entrances, "README.md or docs/ARCHITECTURE.md")
+            (&from_entry_pages, "README.md or docs/ARCHITECTURE.md")
         };
         if !known.contains(page) {
-            findings.push(Finding::new(page, format!("link it from {where_to}")));
+            findings.push(Finding::new(page, format!("link it from {expected_source}")));
         }
     }
     findings
 }
 
-/// Links to files of the repository that are not there.
+/// Finds links to repository files that do not exist.
 pub fn dead_links(pages: &BTreeMap<String, String>, exists: impl Fn(&str) -> bool) -> Vec<Finding> {
     let mut findings = Vec::new();
     for (page, text) in pages {
         for target in links(page, text).into_iter().filter(|t| !exists(t)) {
-            findings.push(Finding::new(page, format!("links to {target}, which is not there")));
+            findings.push(Finding::new(page, format!("links to {target}, which does not exist")));
         }
     }
     findings
 }
 
-/// A command that the README promises and the checks do not run, or the reverse.
-pub fn differing_command(command: &str, readme: &str, ci: &str) -> Vec<Finding> {
+/// Checks that both the README and the CI script contain `command`.
+pub fn missing_command(command: &str, readme: &str, ci: &str) -> Vec<Finding> {
     [("README.md", readme), (".ci/run", ci)]
         .into_iter()
         .filter(|(_, text)| !text.lines().any(|line| line.contains(command)))
-        .map(|(path, _)| Finding::new(path, format!("does not say `{command}`")))
+        .map(|(path, _)| Finding::new(path, format!("does not contain `{command}`")))
         .collect()
 }
 
-/// What a page links to inside the repository, as paths from the root.
+/// Returns the targets of a page's links within the repository, as paths relative to the root.
 fn links(page: &str, text: &str) -> Vec<String> {
-    let folder = page.rsplit_once('/').map_or("", |(folder, _)| folder);
+    let dir = page.rsplit_once('/').map_or("", |(dir, _)| dir);
     text.match_indices("](")
         .filter_map(|(at, open)| text[at + open.len()..].split_once(')'))
         .map(|(target, _)| target.split('#').next().unwrap_or_default())
         .filter(|target| !target.is_empty() && !target.contains("://") && !target.starts_with("mailto:"))
-        .map(|target| resolve(folder, target))
+        .map(|target| resolve(dir, target))
         .collect()
 }
 
-fn resolve(folder: &str, target: &str) -> String {
-    let mut parts: Vec<&str> = folder.split('/').filter(|p| !p.is_empty()).collect();
+fn resolve(dir: &str, target: &str) -> String {
+    let mut parts: Vec<&str> = dir.split('/').filter(|p| !p.is_empty()).collect();
     for part in target.split('/') {
         match part {
             "" | "." => {}

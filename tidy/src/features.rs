@@ -1,54 +1,57 @@
-//! Features on which the binary alone and the whole workspace disagree: each makes
-//! a fresh machine compile a dependency, and all that stand on it, twice.
+//! Checks that the binary and the whole workspace enable the same features. Any difference makes a clean
+//! build compile that dependency, and its dependents, twice.
 
 use crate::Finding;
 use crate::metadata::run;
 use std::collections::BTreeSet;
 use std::process::Command;
 
-/// What `cargo run` builds, a line `name version [features]` a crate.
-pub fn of_the_binary() -> String {
-    tree(&["--package", "orbweave", "--edges", "normal,build"])
+/// Returns the crates that `cargo run` builds, one `name version [features]` line each.
+pub fn binary_tree() -> String {
+    cargo_tree(&["--package", "orbweave", "--edges", "normal,build"])
 }
 
-/// What `cargo test --workspace` builds.
-pub fn of_the_workspace() -> String {
-    tree(&["--workspace", "--edges", "normal,build,dev"])
+/// Returns the crates that `cargo test --workspace` builds.
+pub fn workspace_tree() -> String {
+    cargo_tree(&["--workspace", "--edges", "normal,build,dev"])
 }
 
-/// Crates of the first list that the second has with other features, or not at all.
+/// Finds crates in `binary` that are missing from `workspace` or have different features there.
 pub fn compiled_twice(binary: &str, workspace: &str) -> Vec<Finding> {
-    let together = crates(workspace);
-    let twice = crates(binary).into_iter().filter(|line| !together.contains(line));
+    let workspace_crates = crates(workspace);
+    let twice = crates(binary).into_iter().filter(|line| !workspace_crates.contains(line));
     twice
         .map(|line| {
             Finding::new(
                 line,
-                "has other features with the tests: set them alike in [workspace.dependencies]",
+                "has different features in test builds: set the same features in [workspace.dependencies]",
             )
         })
         .collect()
 }
 
-/// What the simulator is built of where defects can be planted into it.
-pub fn of_the_simulator_with_plants() -> String {
-    tree(&["--package", "orbweave-simnet", "--features", "plants", "--edges", "normal,build"])
+/// Returns the crates that the simulator builds with defect injection enabled.
+pub fn simulator_tree_with_defects() -> String {
+    cargo_tree(&["--package", "orbweave-simnet", "--features", "plants", "--edges", "normal,build"])
 }
 
-/// Crates into which defects can be planted: see `orbweave_model::plant`.
-pub fn sowable(tree: &str) -> Vec<Finding> {
+/// Finds crates built with the defect injection feature `plants`; see `orbweave_model::plant`.
+pub fn with_defect_injection(tree: &str) -> Vec<Finding> {
     let features = |line: &str| line.rsplit_once('[').map(|(_, rest)| rest.trim_end_matches(']').to_owned());
-    let sowable = |line: &&str| features(line).is_some_and(|all| all.split(',').any(|one| one == "plants"));
-    let found = crates(tree).into_iter().filter(sowable);
-    found.map(|line| Finding::new(line, "has the feature `plants`, which is the simulator's alone")).collect()
+    let has_feature =
+        |line: &&str| features(line).is_some_and(|all| all.split(',').any(|one| one == "plants"));
+    let found = crates(tree).into_iter().filter(has_feature);
+    found
+        .map(|line| Finding::new(line, "has the feature `plants`, which only the simulator may enable"))
+        .collect()
 }
 
 fn crates(tree: &str) -> BTreeSet<&str> {
     tree.lines().map(|line| line.trim_end_matches(" (*)")).filter(|line| !line.is_empty()).collect()
 }
 
-fn tree(of: &[&str]) -> String {
+fn cargo_tree(selection: &[&str]) -> String {
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
-    let shape = ["tree", "--locked", "--prefix", "none", "--format", "{p} [{f}]"];
-    run(Command::new(cargo).current_dir(crate::tree::root()).args(shape).args(of))
+    let base_args = ["tree", "--locked", "--prefix", "none", "--format", "{p} [{f}]"];
+    run(Command::new(cargo).current_dir(crate::tree::root()).args(base_args).args(selection))
 }

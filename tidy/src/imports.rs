@@ -3,7 +3,7 @@
 //! The analysis reads source text and follows `mod` declarations from the crate root. It skips
 //! comments, literals and items under `#[cfg(test)]`. It does not expand macros or resolve method calls.
 
-use crate::rust_text::{code_only, is_word, without_tests};
+use crate::rust_text::{code_only, is_word_char, without_tests};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A reference from one part of a crate to another.
@@ -229,7 +229,7 @@ impl<'a> Tokens<'a> {
         for (index, line) in code.lines().enumerate() {
             let mut rest = line.trim_start();
             while let Some(first) = rest.chars().next() {
-                let length = match rest.find(|c| !is_word(c)).unwrap_or(rest.len()) {
+                let length = match rest.find(|c| !is_word_char(c)).unwrap_or(rest.len()) {
                     0 if rest.starts_with("::") || rest.starts_with("..") => 2,
                     0 => first.len_utf8(),
                     word => word,
@@ -281,5 +281,5 @@ impl<'a> Tokens<'a> {
 }
 
 fn is_identifier(token: &str) -> bool {
-    token.starts_with(is_word)
+    token.starts_with(is_word_char)
 }

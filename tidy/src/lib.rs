@@ -1,9 +1,8 @@
-//! What this repository demands of itself, checked as tests.
+//! Repository rules, enforced as tests.
 //!
-//! Every checker is a pure function: text (or the output of `cargo metadata`) goes
-//! in, [`Finding`]s come out, and none means that all is well. The tests in
-//! `tests/` run each over the repository, and each over a sample that must fail, so
-//! that no rule is kept merely because its checker is blind.
+//! Every check is a pure function from text (or the output of `cargo metadata`) to a list of [`Finding`]s,
+//! which is empty if the rule is met. The tests in `tests/` run each check on the repository, and on a sample
+//! that must fail to show that the check works.
 //!
 //! ```
 //! use orbweave_tidy::calls;
@@ -32,38 +31,38 @@ pub mod tree;
 
 use std::fmt;
 
-/// One broken rule, and where.
+/// A rule violation and its location.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Finding {
-    /// A file, a file and line, or a crate.
-    pub place: String,
-    /// What is wrong, and what to do instead.
-    pub what: String,
+    /// The location: a file, a `file:line` pair, or a crate name.
+    pub location: String,
+    /// Description of the violation and its fix.
+    pub message: String,
 }
 
 impl Finding {
-    /// A finding about a file or a crate as a whole.
-    pub fn new(place: impl Into<String>, what: impl Into<String>) -> Self {
-        Self { place: place.into(), what: what.into() }
+    /// Creates a finding about a whole file or crate.
+    pub fn new(location: impl Into<String>, message: impl Into<String>) -> Self {
+        Self { location: location.into(), message: message.into() }
     }
 
-    /// A finding at a line, counted from 1.
-    pub fn at(path: &str, line: usize, what: impl Into<String>) -> Self {
-        Self::new(format!("{path}:{line}"), what)
+    /// Creates a finding at a 1-based line number.
+    pub fn at(path: &str, line: usize, message: impl Into<String>) -> Self {
+        Self::new(format!("{path}:{line}"), message)
     }
 }
 
 impl fmt::Display for Finding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}", self.place, self.what)
+        write!(f, "{}: {}", self.location, self.message)
     }
 }
 
-/// Fails the calling test with every finding on a line of its own.
+/// Asserts that there are no findings.
 ///
 /// # Panics
 ///
-/// When there is a finding.
+/// Panics if `findings` is not empty, printing one finding per line.
 #[track_caller]
 pub fn assert_clean(findings: &[Finding]) {
     let lines: Vec<String> = findings.iter().map(Finding::to_string).collect();

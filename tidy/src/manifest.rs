@@ -1,9 +1,9 @@
-//! What each crate's own folder must hold.
+//! Checks each crate's lint configuration.
 
 use crate::Finding;
 
-/// A crate whose manifest does not take the workspace's lints.
-pub fn own_lints(path: &str, manifest: &str) -> Vec<Finding> {
+/// Reports a manifest that does not inherit the workspace's lints.
+pub fn missing_workspace_lints(path: &str, manifest: &str) -> Vec<Finding> {
     let mut section = "";
     for line in manifest.lines().map(str::trim) {
         if line.starts_with('[') {
@@ -17,11 +17,13 @@ pub fn own_lints(path: &str, manifest: &str) -> Vec<Finding> {
     vec![Finding::new(path, "add [lints] with workspace = true")]
 }
 
-/// A sans-IO crate whose `clippy.toml` is not the common one, byte for byte.
-pub fn own_clippy(path: &str, own: Option<&str>, common: &str) -> Vec<Finding> {
+/// Reports a sans-IO crate whose `clippy.toml` is missing or not identical to the shared one.
+pub fn clippy_config_mismatch(path: &str, own: Option<&str>, common: &str) -> Vec<Finding> {
     match own {
         Some(text) if text == common => Vec::new(),
-        Some(_) => vec![Finding::new(path, "differs from clippy-sans-io.toml: link to that")],
+        Some(_) => {
+            vec![Finding::new(path, "differs from clippy-sans-io.toml: replace it with a link to that file")]
+        }
         None => vec![Finding::new(path, "missing: link it to clippy-sans-io.toml")],
     }
 }

@@ -1,11 +1,11 @@
-//! What `cargo metadata` says about the workspace.
+//! Reads the workspace's dependency graph from `cargo metadata`.
 
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::Command;
 
-/// The packages and who links whom, for the platform this runs on. Development
-/// dependencies are left out: they are not in what is shipped or simulated.
+/// The dependency graph for the host platform. Dev-dependencies are excluded, since they are neither shipped
+/// nor simulated.
 #[derive(Debug, Clone, Default)]
 pub struct Metadata {
     /// The workspace's own crates, by name.
@@ -17,24 +17,27 @@ pub struct Metadata {
 /// A crate of the workspace.
 #[derive(Debug, Clone)]
 pub struct Member {
-    /// Where its `Cargo.toml` is.
+    /// Path of the crate's `Cargo.toml`.
     pub manifest: String,
-    /// Its version.
+    /// The crate's version.
     pub version: String,
     id: String,
 }
 
 impl Metadata {
-    /// Asks cargo.
+    /// Runs `cargo metadata` on the repository.
     ///
     /// # Panics
     ///
-    /// When cargo fails: the lock file is out of date, or a crate cannot be had.
-    pub fn of_repository() -> Self {
+    /// Panics if cargo fails, for example because the lock file is out of date or a crate is unavailable.
+    pub fn load() -> Self {
         let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
         let rustc = std::env::var_os("RUSTC").unwrap_or_else(|| "rustc".into());
-        let about = run(Command::new(rustc).arg("-vV"));
-        let host = about.lines().find_map(|l| l.strip_prefix("host: ")).expect("rustc names its host");
+        let rustc_version = run(Command::new(rustc).arg("-vV"));
+        let host = rustc_version
+            .lines()
+            .find_map(|l| l.strip_prefix("host: "))
+            .expect("`rustc -vV` prints the host triple");
         let json = run(Command::new(cargo).current_dir(crate::tree::root()).args([
             "metadata",
             "--format-version",
@@ -43,10 +46,10 @@ impl Metadata {
             "--filter-platform",
             host,
         ]));
-        Self::parse(&json).expect("cargo metadata has the shape of format version 1")
+        Self::parse(&json).expect("cargo metadata prints format version 1")
     }
 
-    /// Reads the output of `cargo metadata --format-version 1`.
+    /// Parses the output of `cargo metadata --format-version 1`.
     pub fn parse(json: &str) -> Option<Self> {
         let root: Value = serde_json::from_str(json).ok()?;
         let member_ids: BTreeSet<&str> =
@@ -63,31 +66,40 @@ impl Metadata {
             metadata.packages.insert(id, (name, BTreeSet::new()));
         }
         for node in root["resolve"]["nodes"].as_array()? {
-            let (_, links) = metadata.packages.get_mut(node["id"].as_str()?)?;
+            let (_, dependencies) = metadata.packages.get_mut(node["id"].as_str()?)?;
             for dependency in node["deps"].as_array()? {
                 let kinds = dependency["dep_kinds"].as_array()?;
                 if kinds.iter().any(|kind| kind["kind"] != "dev") {
-                    links.insert(dependency["pkg"].as_str()?.to_owned());
+                    dependencies.insert(dependency["pkg"].as_str()?.to_owned());
                 }
             }
         }
         Some(metadata)
     }
 
-    /// The names that a member depends on directly.
-    pub fn direct(&self, member: &str) -> BTreeSet<&str> {
-        let links = self.members.get(member).and_then(|m| self.packages.get(&m.id)).map(|(_, links)| links);
-        links.into_iter().flatten().filter_map(|id| self.packages.get(id)).map(|(name, _)| &**name).collect()
+    /// Returns the names of a member's direct dependencies.
+    pub fn direct_dependencies(&self, member: &str) -> BTreeSet<&str> {
+        let dependencies = self
+            .members
+            .get(member)
+            .and_then(|m| self.packages.get(&m.id))
+            .map(|(_, dependencies)| dependencies);
+        dependencies
+            .into_iter()
+            .flatten()
+            .filter_map(|id| self.packages.get(id))
+            .map(|(name, _)| &**name)
+            .collect()
     }
 
-    /// The names of everything that a member links, itself included.
-    pub fn linked(&self, member: &str) -> BTreeSet<&str> {
-        let mut open: Vec<&str> = self.members.get(member).map(|m| &*m.id).into_iter().collect();
-        let mut seen: BTreeSet<&str> = open.iter().copied().collect();
+    /// Returns the names of a member and all its transitive dependencies.
+    pub fn transitive_dependencies(&self, member: &str) -> BTreeSet<&str> {
+        let mut stack: Vec<&str> = self.members.get(member).map(|m| &*m.id).into_iter().collect();
+        let mut seen: BTreeSet<&str> = stack.iter().copied().collect();
         let mut names = BTreeSet::new();
-        while let Some((name, links)) = open.pop().and_then(|id| self.packages.get(id)) {
+        while let Some((name, dependencies)) = stack.pop().and_then(|id| self.packages.get(id)) {
             names.insert(&**name);
-            open.extend(links.iter().map(|id| &**id).filter(|id| seen.insert(id)));
+            stack.extend(dependencies.iter().map(|id| &**id).filter(|id| seen.insert(id)));
         }
         names
     }

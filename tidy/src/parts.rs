@@ -1,36 +1,36 @@
-//! The parts of the deciding core: each is a folder of its sources, with a state of its own.
+//! Checks the structure of the sans-IO core. Each part is a source directory with private state.
 
 use crate::rust_text::{code_only, lines_with, without_tests};
 use crate::{Finding, imports};
 
-/// Where they lie.
+/// The core's source directory.
 pub const CORE: &str = "node/core/src/";
-/// Lines of one part, without its tests.
+/// Maximum number of lines in a part, excluding tests.
 pub const PART_LINES_MAX: usize = 3_000;
-/// Lines of one file of a part.
+/// Maximum number of lines in one file of a part.
 pub const FILE_LINES_MAX: usize = 500;
 
-/// One part.
+/// A top-level module of the core, with its allowed dependencies.
 #[derive(Debug, Clone, Copy)]
 pub struct Part {
-    /// Its folder.
+    /// Name of the part's directory.
     pub name: &'static str,
-    /// What holds its state, which nobody else may look into.
+    /// Name of the struct that holds the part's state. Its fields must be private.
     pub state: Option<&'static str>,
-    /// The parts that it may use.
+    /// The parts that this part may use.
     pub uses: &'static [&'static str],
 }
 
-/// All parts.
+/// All parts of the core.
 pub const PARTS: &[Part] = &[
     Part { name: "common", state: None, uses: &[] },
-    // Types alone.
+    // These parts contain only types.
     Part { name: "job", state: None, uses: &["common"] },
     Part { name: "messaging", state: None, uses: &[] },
     Part { name: "object", state: None, uses: &[] },
     Part { name: "protocol", state: None, uses: &["common", "job", "messaging", "object"] },
     Part { name: "durability", state: None, uses: &["common", "object", "protocol"] },
-    // Shared by all others on purpose.
+    // Deliberately shared by all other parts.
     Part { name: "context", state: None, uses: &["protocol"] },
     Part { name: "catalogue", state: Some("Catalogue"), uses: &["protocol", "context", "messaging"] },
     Part { name: "partition", state: Some("PartitionDetector"), uses: &[] },
@@ -77,11 +77,11 @@ pub const PARTS: &[Part] = &[
     },
     Part { name: "jobs", state: Some("Jobs"), uses: &["common", "job", "protocol", "context"] },
     Part { name: "messages", state: None, uses: &["common", "protocol", "context", "messaging"] },
-    // It sees the rest of the node as jobs do.
+    // The worker accesses the rest of the node through the same view as `jobs`.
     Part { name: "worker", state: Some("Worker"), uses: &["job", "protocol", "context", "jobs"] },
 ];
 
-/// All that is wrong with some parts, given the sources of the repository.
+/// Checks the size, dependencies and encapsulation of `parts`, given the repository's sources.
 pub fn findings(parts: &[Part], sources: &[(String, String)]) -> Vec<Finding> {
     let core: Vec<(&str, &str, String)> = sources
         .iter()
@@ -99,7 +99,7 @@ pub fn findings(parts: &[Part], sources: &[(String, String)]) -> Vec<Finding> {
             if count > FILE_LINES_MAX {
                 findings.push(Finding::new(*path, format!("{count} lines, more than {FILE_LINES_MAX}")));
             }
-            findings.extend(part.state.iter().flat_map(|state| open_fields(path, &code, state)));
+            findings.extend(part.state.iter().flat_map(|state| public_fields(path, &code, state)));
         }
         for import in imports.iter().filter(|import| import.from == part.name) {
             if !part.uses.contains(&&*import.to) {
@@ -117,16 +117,16 @@ pub fn findings(parts: &[Part], sources: &[(String, String)]) -> Vec<Finding> {
     findings
 }
 
-/// Fields of a part's state that others could name.
-fn open_fields(path: &str, code: &str, state: &str) -> Vec<Finding> {
+/// Finds non-private fields in a part's state struct.
+fn public_fields(path: &str, code: &str, state: &str) -> Vec<Finding> {
     let lines = lines_with(code, &format!("struct {state}"));
     let fields = |line: &usize| {
         let body = code.lines().enumerate().skip(*line).take_while(|(_, text)| !text.starts_with('}'));
-        let open = body.filter(|(_, text)| text.trim_start().starts_with("pub"));
-        open.map(|(at, _)| at + 1).collect::<Vec<_>>()
+        let public = body.filter(|(_, text)| text.trim_start().starts_with("pub"));
+        public.map(|(at, _)| at + 1).collect::<Vec<_>>()
     };
-    let open = lines.iter().flat_map(fields);
-    open.map(|line| Finding::at(path, line, format!("others can look into {state}"))).collect()
+    let public = lines.iter().flat_map(fields);
+    public.map(|line| Finding::at(path, line, format!("the fields of {state} must be private"))).collect()
 }
 
 fn is_test(file: &str) -> bool {

@@ -1,7 +1,6 @@
-//! Enough of Rust's lexical rules to look at code without its comments, literals
-//! and tests. Line numbers stay as they are.
+//! A minimal Rust lexer that blanks out comments, literals and tests while preserving line numbers.
 
-/// The source with comments, strings and characters blanked out.
+/// Returns the source with comments, strings and character literals blanked out.
 pub fn code_only(source: &str) -> String {
     let chars: Vec<char> = source.chars().collect();
     let mut out = String::with_capacity(source.len());
@@ -19,7 +18,7 @@ pub fn code_only(source: &str) -> String {
     out
 }
 
-/// [`code_only`] source with everything behind `#[cfg(test)]` blanked out too.
+/// Blanks out all `#[cfg(test)]` items in the output of [`code_only`].
 pub fn without_tests(code: &str) -> String {
     const MARK: &str = "#[cfg(test)]";
     let mut out = String::with_capacity(code.len());
@@ -34,19 +33,19 @@ pub fn without_tests(code: &str) -> String {
     out
 }
 
-/// The lines, counted from 1, in which a word stands. A word that begins or ends
-/// with a letter is not found within a longer one.
+/// Returns the 1-based numbers of the lines that contain `word`. A match that is part of a longer identifier
+/// is ignored.
 pub fn lines_with(code: &str, word: &str) -> Vec<usize> {
-    let inside = |c: Option<char>| c.is_some_and(is_word);
-    let opens = inside(word.chars().next());
-    let closes = inside(word.chars().next_back());
+    let inside = |c: Option<char>| c.is_some_and(is_word_char);
+    let starts_with_word_char = inside(word.chars().next());
+    let ends_with_word_char = inside(word.chars().next_back());
     code.lines()
         .enumerate()
         .filter(|(_, line)| {
             line.match_indices(word).any(|(at, _)| {
                 let before = inside(line[..at].chars().next_back());
                 let after = inside(line[at + word.len()..].chars().next());
-                let is_part_of_longer = (opens && before) || (closes && after);
+                let is_part_of_longer = (starts_with_word_char && before) || (ends_with_word_char && after);
                 !is_part_of_longer
             })
         })
@@ -54,18 +53,18 @@ pub fn lines_with(code: &str, word: &str) -> Vec<usize> {
         .collect()
 }
 
-pub(crate) fn is_word(c: char) -> bool {
+pub(crate) fn is_word_char(c: char) -> bool {
     c.is_alphanumeric() || c == '_'
 }
 
-/// Where the comment or literal that begins at `i` ends; `i` itself if none does.
+/// Returns the end of the comment or literal that starts at `i`, or `i` if none starts there.
 fn literal_or_comment_end(chars: &[char], i: usize) -> usize {
     let at = |k: usize| chars.get(k).copied();
     match (chars[i], at(i + 1)) {
         ('/', Some('/')) => find(chars, i, |k| chars[k] == '\n'),
         ('/', Some('*')) => block_comment_end(chars, i),
         ('"', _) => quoted_end(chars, i + 1, '"'),
-        // A character, unless it is a lifetime or a label.
+        // A character literal, unless this is a lifetime or a label.
         ('\'', Some('\\')) => quoted_end(chars, i + 1, '\''),
         ('\'', Some(_)) if at(i + 2) == Some('\'') => i + 3,
         ('r', Some('"' | '#')) if !within_word(chars, i) => raw_string_end(chars, i),
@@ -73,12 +72,13 @@ fn literal_or_comment_end(chars: &[char], i: usize) -> usize {
     }
 }
 
-/// Whether the `r` at `i` ends a longer word; `br"…"` and `cr"…"` are raw too.
+/// Returns whether the `r` at `i` is the end of an identifier. The prefixes in `br"…"` and `cr"…"` do not
+/// count, since these are raw strings too.
 fn within_word(chars: &[char], i: usize) -> bool {
     let before = |n: usize| i.checked_sub(n).and_then(|k| chars.get(k)).copied();
     match before(1) {
-        Some('b' | 'c') => before(2).is_some_and(is_word),
-        other => other.is_some_and(is_word),
+        Some('b' | 'c') => before(2).is_some_and(is_word_char),
+        other => other.is_some_and(is_word_char),
     }
 }
 
@@ -116,7 +116,7 @@ fn block_comment_end(chars: &[char], from: usize) -> usize {
     chars.len()
 }
 
-/// The end of `r"…"` or `r#"…"#`; `from` itself for a raw identifier such as `r#type`.
+/// Returns the end of `r"…"` or `r#"…"#`, or `from` for a raw identifier such as `r#type`.
 fn raw_string_end(chars: &[char], from: usize) -> usize {
     let open = find(chars, from + 1, |k| chars[k] != '#');
     if chars.get(open) != Some(&'"') {
@@ -129,7 +129,7 @@ fn raw_string_end(chars: &[char], from: usize) -> usize {
     (end + 1 + hashes).min(chars.len())
 }
 
-/// The length of the item that begins the text: up to its `;`, or its closing brace.
+/// Returns the length of the item at the start of `code`, up to its `;` or closing brace.
 fn item_end(code: &str) -> usize {
     let (mut brackets, mut braces) = (0usize, 0usize);
     for (i, c) in code.char_indices() {

@@ -1,50 +1,50 @@
-//! The files of the repository, as they lie on the disk.
+//! Reads the repository's files from disk.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Folders that hold no source of ours, by name.
+/// Names of directories that contain none of the project's sources.
 const SKIPPED: &[&str] = &["target", ".git", "node_modules"];
 
-/// One file. Symbolic links are followed.
+/// A file of the repository. Symbolic links are followed.
 #[derive(Debug, Clone)]
 pub struct File {
-    /// Relative to the root, with `/` between the parts.
+    /// Path relative to the repository root, with `/` as the separator.
     pub path: String,
-    /// What is in it.
+    /// The file's contents.
     pub bytes: Vec<u8>,
 }
 
 impl File {
-    /// The text, if it is one.
+    /// Returns the contents as text, if they are valid UTF-8.
     pub fn text(&self) -> Option<&str> {
         std::str::from_utf8(&self.bytes).ok()
     }
 
-    /// Whether the path ends so.
-    pub fn is(&self, suffix: &str) -> bool {
+    /// Returns whether the path ends with `suffix`.
+    pub fn has_suffix(&self, suffix: &str) -> bool {
         self.path.ends_with(suffix)
     }
 }
 
-/// The root of the repository.
+/// Returns the root of the repository.
 ///
-/// Asked for at run time: with a target directory that several clones share, a
-/// path from compile time might lead to another of them.
+/// The path is read at run time: if several clones share a target directory, a compile-time path could point
+/// to another clone.
 ///
 /// # Panics
 ///
-/// When it is not run by cargo.
+/// Panics if the program is not run by cargo.
 pub fn root() -> PathBuf {
-    let manifest = std::env::var_os("CARGO_MANIFEST_DIR").expect("run this by `cargo test`");
-    Path::new(&manifest).parent().expect("this crate lies in a folder of the repository").to_owned()
+    let manifest = std::env::var_os("CARGO_MANIFEST_DIR").expect("run this with `cargo test`");
+    Path::new(&manifest).parent().expect("this crate is in a subdirectory of the repository").to_owned()
 }
 
-/// Every file of the repository, in order of path.
+/// Returns all files of the repository, sorted by path.
 ///
 /// # Panics
 ///
-/// When a file cannot be read.
+/// Panics if a directory cannot be read.
 pub fn files() -> Vec<File> {
     let root = root();
     let mut files = Vec::new();
@@ -53,28 +53,28 @@ pub fn files() -> Vec<File> {
     files
 }
 
-/// The Rust sources with their text.
+/// Returns the path and text of every Rust source file.
 pub fn rust_files() -> Vec<(String, String)> {
     files()
         .into_iter()
-        .filter(|f| f.is(".rs"))
+        .filter(|f| f.has_suffix(".rs"))
         .filter_map(|f| f.text().map(str::to_owned).map(|text| (f.path, text)))
         .collect()
 }
 
-/// One file's text.
+/// Returns the text of a file, given its path relative to the root.
 ///
 /// # Panics
 ///
-/// When it is missing or no text.
+/// Panics if the file is missing or is not valid UTF-8.
 pub fn read(path: &str) -> String {
     fs::read_to_string(root().join(path)).unwrap_or_else(|e| panic!("{path}: {e}"))
 }
 
-fn collect(root: &Path, folder: &Path, files: &mut Vec<File>) {
-    let entries = fs::read_dir(folder).unwrap_or_else(|e| panic!("{}: {e}", folder.display()));
+fn collect(root: &Path, dir: &Path, files: &mut Vec<File>) {
+    let entries = fs::read_dir(dir).unwrap_or_else(|e| panic!("{}: {e}", dir.display()));
     for entry in entries {
-        let entry = entry.unwrap_or_else(|e| panic!("{}: {e}", folder.display()));
+        let entry = entry.unwrap_or_else(|e| panic!("{}: {e}", dir.display()));
         let path = entry.path();
         if path.is_dir() {
             if !SKIPPED.iter().any(|name| entry.file_name() == *name) {
@@ -82,9 +82,9 @@ fn collect(root: &Path, folder: &Path, files: &mut Vec<File>) {
             }
             continue;
         }
-        // A file may go away between listing and reading, as an editor's own do.
+        // A file, such as an editor's temporary file, may disappear between listing and reading.
         let Ok(bytes) = fs::read(&path) else { continue };
-        let relative = path.strip_prefix(root).expect("it was found below the root");
+        let relative = path.strip_prefix(root).expect("the path is below the root");
         files.push(File { path: relative.to_string_lossy().replace('\\', "/"), bytes });
     }
 }

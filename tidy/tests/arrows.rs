@@ -1,45 +1,45 @@
-//! Crates depend on one another in one direction, and those that decide link no driver.
+//! Tests that crates have only the allowed dependencies, and that sans-IO crates depend on no IO crate.
 
 use orbweave_tidy::metadata::Metadata;
 use orbweave_tidy::{arrows, assert_clean};
 use std::path::Path;
 
 #[test]
-fn no_arrow_between_crates_turns_round() {
-    assert_clean(&arrows::undrawn(&Metadata::of_repository()));
+fn crates_have_only_allowed_dependencies() {
+    assert_clean(&arrows::forbidden_dependencies(&Metadata::load()));
 }
 
 #[test]
-fn crates_that_decide_link_no_driver() {
-    assert_clean(&arrows::drivers_linked(&Metadata::of_repository()));
+fn sans_io_crates_depend_on_no_io_crate() {
+    assert_clean(&arrows::io_dependencies(&Metadata::load()));
 }
 
 #[test]
 fn every_crate_that_the_rules_name_exists() {
-    let metadata = Metadata::of_repository();
+    let metadata = Metadata::load();
     let named = arrows::ALLOWED.iter().map(|(name, _)| *name).chain(arrows::SANS_IO.iter().copied());
     let missing: Vec<_> = named.filter(|name| !metadata.members.contains_key(*name)).collect();
     assert!(missing.is_empty(), "no such crates: {missing:?}");
 }
 
 #[test]
-fn the_folders_of_the_text_rules_are_those_of_the_crates_that_decide() {
-    let metadata = Metadata::of_repository();
+fn sans_io_directories_match_the_sans_io_crates() {
+    let metadata = Metadata::load();
     let root = orbweave_tidy::tree::root();
-    let folders: Vec<_> = arrows::SANS_IO
+    let dirs: Vec<_> = arrows::SANS_IO
         .iter()
         .filter_map(|name| {
             Path::new(&metadata.members.get(*name)?.manifest).parent()?.strip_prefix(&root).ok()
         })
-        .map(|folder| folder.to_string_lossy().into_owned())
+        .map(|dir| dir.to_string_lossy().into_owned())
         .collect();
-    assert_eq!(folders.len(), arrows::SANS_IO.len());
-    assert!(folders.iter().all(|f| orbweave_tidy::calls::SANS_IO.contains(&&**f)), "{folders:?}");
+    assert_eq!(dirs.len(), arrows::SANS_IO.len());
+    assert!(dirs.iter().all(|f| orbweave_tidy::calls::SANS_IO.contains(&&**f)), "{dirs:?}");
 }
 
-/// The scheduler reaches for the state, and the simulator links tokio through another crate;
-/// `mio` is only there for tests.
-const BAD: &str = r#"{
+/// Metadata with two violations: the scheduler depends on the state crate, and the simulator depends on tokio
+/// through another crate. `mio` is only a dev-dependency.
+const BAD_METADATA: &str = r#"{
   "workspace_members": ["s", "t", "sim"],
   "packages": [
     { "id": "s", "name": "orbweave-scheduler", "version": "0.1.0", "manifest_path": "scheduler/Cargo.toml" },
@@ -63,15 +63,16 @@ const BAD: &str = r#"{
 }"#;
 
 #[test]
-fn an_arrow_that_turns_round_is_found() {
-    let metadata = Metadata::parse(BAD).unwrap();
-    let findings: Vec<_> = arrows::undrawn(&metadata).iter().map(ToString::to_string).collect();
+fn forbidden_dependency_is_reported() {
+    let metadata = Metadata::parse(BAD_METADATA).unwrap();
+    let findings: Vec<_> =
+        arrows::forbidden_dependencies(&metadata).iter().map(ToString::to_string).collect();
     assert_eq!(findings, ["orbweave-scheduler: must not depend on orbweave-state"]);
 }
 
 #[test]
-fn a_driver_linked_through_another_crate_is_found_and_one_for_tests_is_not() {
-    let metadata = Metadata::parse(BAD).unwrap();
-    let findings: Vec<_> = arrows::drivers_linked(&metadata).iter().map(ToString::to_string).collect();
-    assert_eq!(findings, ["orbweave-simnet: decides, and yet links tokio"]);
+fn transitive_io_dependency_is_reported_but_dev_dependency_is_not() {
+    let metadata = Metadata::parse(BAD_METADATA).unwrap();
+    let findings: Vec<_> = arrows::io_dependencies(&metadata).iter().map(ToString::to_string).collect();
+    assert_eq!(findings, ["orbweave-simnet: is sans-IO, but depends on tokio"]);
 }

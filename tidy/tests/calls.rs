@@ -1,4 +1,4 @@
-//! Sans-IO code reaches for nothing around it, and nothing is left unfinished.
+//! Tests that sans-IO code does not access its environment, and that no placeholder macros remain.
 
 use orbweave_tidy::{assert_clean, calls, tree};
 
@@ -17,19 +17,19 @@ fn nothing_is_left_unfinished() {
 }
 
 #[test]
-fn the_folders_named_sans_io_hold_sources() {
+fn every_sans_io_directory_contains_sources() {
     let sources = tree::rust_files();
-    for folder in calls::SANS_IO {
-        assert!(sources.iter().any(|(path, _)| path.starts_with(&format!("{folder}/src/"))), "{folder}");
+    for dir in calls::SANS_IO {
+        assert!(sources.iter().any(|(path, _)| path.starts_with(&format!("{dir}/src/"))), "{dir}");
     }
 }
 
 #[test]
-fn each_ambient_call_is_found_in_the_line_where_it_stands() {
-    for (word, _) in calls::AMBIENT {
+fn each_forbidden_call_is_reported_with_its_line() {
+    for (word, _) in calls::FORBIDDEN_IN_SANS_IO {
         let source = format!("//! A page.\n\nfn f() {{\n    let x = {word} ;\n}}\n");
         let findings = calls::ambient(CORE, &source);
-        assert!(findings.iter().any(|f| f.place == format!("{CORE}:4")), "{word} went unseen");
+        assert!(findings.iter().any(|f| f.location == format!("{CORE}:4")), "{word} was not reported");
     }
 }
 
@@ -41,7 +41,7 @@ fn each_unfinished_macro_is_found() {
 }
 
 #[test]
-fn comments_literals_tests_and_longer_words_are_free_to_mention_them() {
+fn comments_literals_tests_and_longer_identifiers_are_ignored() {
     for source in [
         "// Instant::now is not for us\n/* HashMap /* nested HashMap */ HashMap */ fn f() {}",
         r####"const WHY: &str = "no \" HashMap"; const RAW: &str = r#"a " HashMap"#; const B: &[u8] = br"HashMap";"####,
@@ -56,7 +56,7 @@ fn comments_literals_tests_and_longer_words_are_free_to_mention_them() {
 }
 
 #[test]
-fn code_behind_a_test_module_or_a_literal_is_still_seen() {
+fn code_after_a_test_module_or_literal_is_still_checked() {
     for source in [
         "#[cfg(test)]\nmod tests;\nuse std::collections::HashMap;",
         "#[cfg(test)]\nmod tests { fn f() {} }\nuse std::collections::HashMap;",
@@ -64,6 +64,6 @@ fn code_behind_a_test_module_or_a_literal_is_still_seen() {
         "const RAW: &str = r#\"a\"#; use std::collections::HashMap;",
         "/* closed */ use std::collections::HashMap; // open",
     ] {
-        assert_eq!(calls::ambient(CORE, source).len(), 1, "unseen in {source}");
+        assert_eq!(calls::ambient(CORE, source).len(), 1, "not reported in {source}");
     }
 }

@@ -8,7 +8,7 @@ use std::path::Path;
 fn no_crate_has_an_import_cycle() {
     let (repository, sources) = (tree::root(), tree::rust_files());
     let mut findings = Vec::new();
-    for (name, member) in &Metadata::of_repository().members {
+    for (name, member) in &Metadata::load().members {
         let manifest = Path::new(&member.manifest).strip_prefix(&repository).unwrap();
         let directory = manifest.parent().unwrap().to_string_lossy().replace('\\', "/");
         let roots = cycles::crate_roots(&directory, &sources);

@@ -1,5 +1,4 @@
-//! Every page can be found, every link leads somewhere, and the commands that the
-//! README promises are the ones that are run.
+//! Tests that every page is linked, every link resolves, and CI runs the README's commands.
 
 use orbweave_tidy::{assert_clean, docs, tree};
 use std::collections::BTreeMap;
@@ -8,7 +7,7 @@ const TEST: &str = "cargo test --release --workspace";
 const DEMO: &str = "cargo run --release -- demo";
 
 fn pages() -> BTreeMap<String, String> {
-    let all = tree::files().into_iter().filter(|f| f.is(".md"));
+    let all = tree::files().into_iter().filter(|f| f.has_suffix(".md"));
     all.filter_map(|f| f.text().map(str::to_owned).map(|text| (f.path, text))).collect()
 }
 
@@ -22,16 +21,16 @@ fn every_page_is_linked_and_every_decision_is_indexed() {
 }
 
 #[test]
-fn every_link_within_the_repository_leads_somewhere() {
+fn every_link_within_the_repository_resolves() {
     let root = tree::root();
     assert_clean(&docs::dead_links(&pages(), |target| root.join(target).exists()));
 }
 
 #[test]
-fn the_commands_of_the_readme_are_the_ones_that_are_checked() {
+fn ci_runs_the_readme_commands() {
     let (readme, ci) = (tree::read("README.md"), tree::read(".ci/run"));
-    assert_clean(&docs::differing_command(TEST, &readme, &ci));
-    assert_clean(&docs::differing_command(DEMO, &readme, &ci));
+    assert_clean(&docs::missing_command(TEST, &readme, &ci));
+    assert_clean(&docs::missing_command(DEMO, &readme, &ci));
 }
 
 #[test]
@@ -45,8 +44,8 @@ fn a_page_without_a_link_and_a_decision_without_an_entry_are_found() {
         ("docs/DECISIONS/0001-one.md", ""),
         ("docs/DECISIONS/0002-two.md", ""),
     ]);
-    let places: Vec<_> = docs::unlinked(&pages).into_iter().map(|f| f.place).collect();
-    assert_eq!(places, ["docs/B.md", "docs/DECISIONS/0002-two.md"]);
+    let locations: Vec<_> = docs::unlinked(&pages).into_iter().map(|f| f.location).collect();
+    assert_eq!(locations, ["docs/B.md", "docs/DECISIONS/0002-two.md"]);
 }
 
 #[test]
@@ -55,12 +54,12 @@ fn a_dead_link_is_found() {
         sample(&[("docs/A.md", "[x](../LICENSE) [y](./gone.md) [z](https://example.org/) [w](#here)")]);
     let findings = docs::dead_links(&pages, |target| target == "LICENSE");
     assert_eq!(findings.len(), 1);
-    assert!(findings[0].what.contains("docs/gone.md"));
+    assert!(findings[0].message.contains("docs/gone.md"));
 }
 
 #[test]
-fn a_command_that_only_one_of_them_says_is_found() {
-    assert_clean(&docs::differing_command(TEST, "run `cargo test --release --workspace`", TEST));
-    assert_eq!(docs::differing_command(TEST, TEST, "cargo test --workspace")[0].place, ".ci/run");
-    assert_eq!(docs::differing_command(TEST, "cargo test", TEST)[0].place, "README.md");
+fn command_missing_from_readme_or_ci_is_reported() {
+    assert_clean(&docs::missing_command(TEST, "run `cargo test --release --workspace`", TEST));
+    assert_eq!(docs::missing_command(TEST, TEST, "cargo test --workspace")[0].location, ".ci/run");
+    assert_eq!(docs::missing_command(TEST, "cargo test", TEST)[0].location, "README.md");
 }

@@ -1,10 +1,10 @@
-//! The baseline: one scheduler that sees the true state, GPU by GPU, and gives each task to the
-//! node that has least left with it.
+//! The best-fit baseline: a central scheduler that sees the true state of every GPU, and assigns each task to
+//! the node with the least free capacity that fits it.
 
 use crate::fleet::Node;
 use crate::openb::{Machine, Task};
 
-/// The demand for GPUs that it places, in thousandths.
+/// Places the tasks by best fit and returns the GPU demand placed, in thousandths of a GPU.
 pub fn place(machines: &[Machine], tasks: &[Task]) -> u64 {
     let mut fleet: Vec<Node> = machines.iter().map(Node::new).collect();
     let mut placed = 0;

@@ -1,15 +1,14 @@
-//! What no placement can exceed, in whatever order tasks come: a linear program,
-//! solved to the optimum.
+//! An upper bound on the GPU demand that any placement can satisfy, regardless of task order. It is computed
+//! by solving a linear program to optimality.
 //!
-//! It looks at kinds of machines and of tasks, not at single ones, and may cut tasks in pieces.
-//! Any true placement, summed up by kinds, keeps all of its rules, so its optimum is at least as
-//! much as any of them places.
+//! The program considers types of machines and tasks rather than individual ones, and allows fractional
+//! tasks. Any real placement, summed by type, satisfies all of its constraints, so the optimum is at least as
+//! high as any real placement.
 //!
-//! Sums forget that a share has to fit into one GPU: three GPUs have the room of five shares of
-//! 0.6, and hold three. Rounded shares bring some of that back. However they are rounded by the
-//! rule of Fekete and Schepers ("New classes of fast lower bounds for bin packing problems", 2001),
-//! those that fit into one GPU still add up to one at most; yet one a little over 1/(k+1) counts
-//! as 1/k.
+//! Sums ignore that a share must fit on a single GPU: three GPUs have the capacity for five shares of 0.6,
+//! but hold only three. Constraints on rounded shares partly make up for this. With the rounding rule of
+//! Fekete and Schepers ("New classes of fast lower bounds for bin packing problems", 2001), shares that fit
+//! on one GPU still add up to at most 1 for any k, but a share slightly above 1/(k+1) counts as 1/k.
 
 use crate::fleet::Node;
 use crate::openb::{Machine, Task};
@@ -19,10 +18,10 @@ use good_lp::{
 };
 use std::collections::BTreeMap;
 
-/// The largest k by which shares are rounded; more of them change nothing here.
+/// Largest rounding parameter k. Higher values do not change the result for this data.
 const ROUNDINGS: u32 = 8;
 
-/// The most demand for GPUs that could find a place, in thousandths.
+/// Returns an upper bound on the GPU demand that can be placed, in thousandths of a GPU.
 pub fn gpu_milli(machines: &[Machine], tasks: &[Task]) -> Result<f64, ResolutionError> {
     let (machines, tasks) = (kinds(machines), kinds(tasks));
     let mut variables = ProblemVariables::new();
@@ -54,7 +53,7 @@ pub fn gpu_milli(machines: &[Machine], tasks: &[Task]) -> Result<f64, Resolution
     Ok(solution.eval(&demand))
 }
 
-/// Each kind, and how many there are of it.
+/// Counts the occurrences of each distinct value.
 fn kinds<T: Ord>(all: &[T]) -> BTreeMap<&T, u32> {
     let mut kinds: BTreeMap<&T, u32> = BTreeMap::new();
     for one in all {
@@ -63,7 +62,8 @@ fn kinds<T: Ord>(all: &[T]) -> BTreeMap<&T, u32> {
     kinds
 }
 
-/// A share of a GPU, rounded by k; as it is for zero, and where k + 1 of them are whole.
+/// Rounds a GPU share with parameter `k`. The share is unchanged if `k` is zero, or if `k + 1` times the
+/// share is a whole number of GPUs.
 fn rounded(share_milli: u32, k: u32) -> f64 {
     let times = (k + 1) * share_milli;
     if k == 0 || times.is_multiple_of(1_000) { part(share_milli, 1_000) } else { part(times / 1_000, k) }

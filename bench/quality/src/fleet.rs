@@ -1,27 +1,28 @@
-//! A node as it truly is: with each of its GPUs.
+//! The true state of a node, including each of its GPUs.
 //!
-//! A share of a GPU has to fit into one of them, and a whole one must be free. Orbweave's
-//! [`Resources`] know only what all accelerators of a node have free together, so that a placer
-//! offers what no GPU there can take. Here the node refuses it: on the true state that is all
-//! that is ever refused. `node/core` admits by the same sum as the placer, and would take it.
+//! A GPU share must fit on a single GPU, and a task that needs a whole GPU needs an idle one. Orbweave's
+//! [`Resources`] track only the total free capacity of a node's accelerators, so a placer may offer a task
+//! that fits on none of the node's GPUs. In this benchmark the node rejects such an offer, which is the only
+//! cause of rejections when placers see the true state. `node/core` checks the same total as the placer, and
+//! would accept it.
 
 use crate::openb::{Machine, Task};
 use orbweave_model::Resources;
 
-/// Instances that a node can hold: more than OpenB's tasks would ever be on one.
+/// Instance capacity of a node, higher than the number of OpenB tasks that any node would run.
 const INSTANCES: u32 = 10_000;
 
 #[derive(Debug, Clone)]
 pub struct Node {
     cpu_milli: u32,
     memory_mib: u32,
-    /// What each GPU has free, in thousandths.
+    /// Free capacity of each GPU, in thousandths.
     gpus: Vec<u32>,
     model: &'static str,
     tasks: u32,
 }
 
-/// What a node says of itself.
+/// The free resources and task count that a node reports.
 #[derive(Debug, Clone, Copy)]
 pub struct Figures {
     pub free: Resources,
@@ -47,7 +48,8 @@ impl Node {
             && (task.models.is_empty() || task.models.contains(&self.model))
     }
 
-    /// Takes a task that fits. Of its GPUs the fullest that can bear it, whoever placed it.
+    /// Allocates resources for a task that fits. Uses the fullest GPUs with enough capacity, regardless of
+    /// which scheduler placed the task.
     pub fn take(&mut self, task: &Task) {
         self.cpu_milli -= task.cpu_milli;
         self.memory_mib -= task.memory_mib;
@@ -58,7 +60,7 @@ impl Node {
         }
     }
 
-    /// What is free: GPUs first, since they are what is scarce.
+    /// Returns the free GPU, CPU and memory capacity. GPUs come first because they are the scarce resource.
     pub fn room(&self) -> (u32, u32, u32) {
         (self.gpus.iter().sum(), self.cpu_milli, self.memory_mib)
     }

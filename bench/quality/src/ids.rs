@@ -1,9 +1,9 @@
-//! Nodes by their index and by their id, under which the choice knows them.
+//! Maps between node indices and the node IDs that the placement algorithm uses.
 
 use orbweave_model::NodeId;
 use orbweave_scheduler::rank;
 
-/// The ids of a fleet, in their order.
+/// The IDs of all nodes in a fleet, sorted.
 pub struct Ids(Vec<NodeId>);
 
 impl Ids {
@@ -22,7 +22,7 @@ impl Ids {
         self.0.binary_search(&id).expect("a node of this fleet")
     }
 
-    /// The node that places a slot, as long as it lives.
+    /// Returns the index of a slot's first placer, which places the slot unless it is down.
     pub fn placer(&self, workload: &str, slot: u32) -> usize {
         self.index(rank::placers(workload, slot, self.0.iter().copied(), 1)[0])
     }

@@ -1,11 +1,11 @@
-//! How far from what they shall be near replicas are placed.
+//! Measures the latency between replicas and the sites that they should be near.
 //!
-//! Workloads of three replicas shall each be near a site, until half of a fleet is full; some
-//! sites are asked for more than they can hold, and who comes late goes elsewhere. The least that
-//! is possible is a transport problem: all workloads at once, no two replicas of one on a node.
+//! Workloads of three replicas, each with a target site, are placed until the fleet is half full. Some sites
+//! are oversubscribed, so later replicas go elsewhere. The optimum is the solution of a transportation
+//! problem that places all workloads together, with at most one replica of a workload per node.
 //!
-//! Who places a replica is at the site that it shall be near, as in `node/core`, and so knows
-//! how far all others are.
+//! As in `node/core`, a replica's placer is at the target site, so it knows the round-trip time to every
+//! other node.
 
 use crate::ids::Ids;
 use crate::placing::best;
@@ -24,12 +24,12 @@ use serde::Serialize;
 use std::collections::BTreeMap;
 
 const REPLICAS: u32 = 3;
-/// Replicas that a node can hold.
+/// Number of replicas that a node can hold.
 const PLACES: u32 = 4;
-/// Fleets that are filled, each with other sites in favour.
+/// Number of runs, each with different popular sites.
 const ROUNDS: u8 = 10;
 
-/// Mean round trips between replicas and what they shall be near.
+/// Mean round-trip times between replicas and their target sites.
 #[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Distance {
@@ -50,17 +50,18 @@ pub fn measure(sites: &Sites) -> Result<Distance, ResolutionError> {
     Ok(mean)
 }
 
-/// The site that each workload shall be near.
+/// Picks a random target site for each workload.
 fn wanted(sites: &Sites, rng: &mut ChaCha8Rng) -> Vec<usize> {
     let mut by_favour: Vec<usize> = (0..sites.count()).collect();
     by_favour.shuffle(rng);
     let workloads = sites.nodes() as u32 * PLACES / REPLICAS / 2;
     let mut draw = || rng.random_range(0..sites.count());
-    // The lower of two draws: the first is asked for twice as often as on average.
+    // Take the lower of two draws, so that the first site is picked twice as often as the average.
     (0..workloads).map(|_| by_favour[draw().min(draw())]).collect()
 }
 
-/// The sum over all replicas where the choice places them.
+/// Places all replicas with the placement algorithm and returns the sum of their round-trip times, in
+/// milliseconds.
 fn chosen(sites: &Sites, wanted: &[usize], rng: &mut ChaCha8Rng) -> f64 {
     let (ids, labels, requires) = (Ids::new(sites.nodes()), Labels::default(), Selector::default());
     let mut loads = vec![0_u32; sites.nodes()];
@@ -102,7 +103,7 @@ fn places(instances: u32) -> Resources {
     Resources { instances, ..Resources::default() }
 }
 
-/// The least that the sum can be.
+/// Returns the lowest possible sum of round-trip times, in milliseconds.
 fn least(sites: &Sites, wanted: &[usize]) -> Result<f64, ResolutionError> {
     let mut workloads: BTreeMap<usize, u32> = BTreeMap::new();
     for site in wanted {

@@ -1,16 +1,15 @@
-//! How good the places are that the pure choice finds, beside what is possible.
-//! `cargo run --release --manifest-path bench/quality/Cargo.toml`; after `-- --json`
-//! the last line is the same as JSON. Nothing is timed, and each run prints the same.
+//! Compares the results of the placement algorithm with the best possible placement. Run it with
+//! `cargo run --release --manifest-path bench/quality/Cargo.toml`; with `-- --json`, the last line repeats
+//! the results as JSON. Nothing is timed, and the output is deterministic.
 //!
-//! **Demand.** The tasks of a production cluster ([`openb`]) come in their order and stay. Each is
-//! placed as a node does it ([`placing`]): what the choice finds is asked, what refuses is passed
-//! over, until one takes the task or none is left. What is counted is the demand for GPUs that
-//! found a place: by the choice on the true state, by the same on stale [`views`], by best-fit
-//! on the true state ([`bestfit`]), and at most, whatever the order ([`bound`]). All nodes are
-//! taken for one zone, though a mesh would make several of so many.
+//! **Demand.** The tasks of a production cluster ([`openb`]) arrive in order and never exit. Each is placed
+//! as a node would place it ([`placing`]): it is offered to the best candidate, then to the next, until one
+//! accepts or none is left. The benchmark reports the GPU demand placed by the algorithm on the true state,
+//! by the algorithm on stale [`views`], and by best-fit on the true state ([`bestfit`]), as well as an upper
+//! bound for any order ([`bound`]). All nodes are treated as one zone, although a mesh of this size would
+//! have several.
 //!
-//! **Distance.** Replicas that shall be near a site, and how far from it they are placed
-//! ([`latency`]).
+//! **Distance.** The round-trip time between replicas and the site that they should be near ([`latency`]).
 
 mod bestfit;
 mod bound;
@@ -35,7 +34,7 @@ struct Quality {
     distance: Vec<Distance>,
 }
 
-/// Shares of the demand for GPUs that found a place.
+/// Fractions of the total GPU demand that each method placed.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 struct Demand {

@@ -1,21 +1,21 @@
-//! OpenB: the nodes of a production cluster, and tasks in order of arrival.
+//! The OpenB trace: the nodes of a production cluster, and its tasks in order of arrival.
 //!
-//! The trace has two lists of the same tasks. In one any GPU will do; in the other a third of
-//! those that want GPUs name the models that they accept. All of them together ask for 98 % of
-//! the GPUs there are, so that what is left over shows how well they were packed.
+//! The trace has two lists of the same tasks. In one, tasks accept any GPU; in the other, a third of the GPU
+//! tasks list the models that they accept. Together the tasks request 98 % of all GPU capacity, so the
+//! unplaced demand shows how well they were packed.
 
 use orbweave_model::{Resources, Selector};
 
 const NODES: &str = include_str!("../data/openb-nodes.csv");
 const TASKS: &str = include_str!("../data/openb-tasks.csv");
 
-/// A node as it is when nothing runs there.
+/// The total resources of a node.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Machine {
     pub cpu_milli: u32,
     pub memory_mib: u32,
     pub gpus: u32,
-    /// Of its GPUs; empty where it has none.
+    /// GPU model, or an empty string if the node has no GPUs.
     pub model: &'static str,
 }
 
@@ -24,9 +24,9 @@ pub struct Task {
     pub cpu_milli: u32,
     pub memory_mib: u32,
     pub gpus: u32,
-    /// What it takes of each, in thousandths: of several the whole.
+    /// Share of each GPU that the task uses, in thousandths. A task with several GPUs uses them whole.
     pub share_milli: u32,
-    /// The models that it accepts; any where none is named.
+    /// Accepted GPU models. An empty list accepts any model.
     pub models: Vec<&'static str>,
 }
 
@@ -35,7 +35,7 @@ impl Task {
         self.gpus * self.share_milli
     }
 
-    /// The same as a manifest would say it.
+    /// Returns the task's requirements as the [`Resources`] that a manifest would specify.
     pub fn resources(&self) -> Resources {
         Resources {
             cpu_milli: self.cpu_milli,
@@ -64,7 +64,7 @@ pub fn machines() -> Vec<Machine> {
     rows(NODES).map(machine).collect()
 }
 
-/// All tasks, with the models that they accept or without.
+/// Returns all tasks. Their GPU model constraints are included only if `by_model` is set.
 pub fn tasks(by_model: bool) -> Vec<Task> {
     let task = |[cpu, memory, gpus, share, models]: [&'static str; 5]| Task {
         cpu_milli: number(cpu),
@@ -76,7 +76,7 @@ pub fn tasks(by_model: bool) -> Vec<Task> {
     rows(TASKS).map(task).collect()
 }
 
-/// The lines below the names of the columns.
+/// Parses the rows of a CSV file, skipping the header.
 fn rows<const COLUMNS: usize>(text: &'static str) -> impl Iterator<Item = [&'static str; COLUMNS]> {
     text.lines().skip(1).map(|line| -> [&'static str; COLUMNS] {
         let cells: Vec<&'static str> = line.split(',').collect();

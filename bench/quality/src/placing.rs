@@ -1,6 +1,6 @@
-//! Tasks placed one after the other by the pure choice, as `node/core` does it: the first placer
-//! of a slot offers it to the best candidate; one that refuses is passed over, and the next is
-//! asked. A task that nobody takes is given up, since nothing ever leaves.
+//! Places tasks sequentially with the placement algorithm, as `node/core` does. A slot's first placer offers
+//! it to the best candidate, and to the next best after each rejection. A task that no node accepts is
+//! dropped, because capacity is never freed.
 
 use crate::fleet::{Figures, Node};
 use crate::ids::Ids;
@@ -13,12 +13,12 @@ use orbweave_scheduler::verdict::Verdict;
 use rand::SeedableRng;
 use rand_chacha::ChaCha8Rng;
 
-/// What became of all tasks.
+/// The result of placing all tasks.
 #[derive(Debug, Default)]
 pub struct Placed {
-    /// The demand for GPUs that found a place, in thousandths.
+    /// GPU demand placed, in thousandths of a GPU.
     pub gpu_milli: u64,
-    /// Offers that a candidate refused.
+    /// Number of offers that candidates rejected.
     pub refusals: u32,
 }
 
@@ -65,7 +65,7 @@ pub fn place(machines: &[Machine], tasks: &[Task], sight: Sight) -> Placed {
     placed
 }
 
-/// Whom a placer would ask.
+/// Returns the candidate to which a placer would send its offer.
 pub fn best(need: Need<'_>, candidates: &[Candidate<'_>], rng: &mut ChaCha8Rng) -> Option<NodeId> {
     Choice::new(need, candidates).best(rng).map(|(node, _)| node)
 }

@@ -1,4 +1,4 @@
-//! Sites with nodes, and the round trips that were measured between them.
+//! Sites with nodes, and the measured round-trip times between them.
 
 const AWS: &str = include_str!("../data/aws-regions.tsv");
 const GOOGLE: &str = include_str!("../data/gcp-regions.tsv");
@@ -6,13 +6,14 @@ const PLANETLAB: &str = include_str!("../../../simnet/data/planetlab-300.tsv");
 
 pub struct Sites {
     pub name: &'static str,
-    /// Nodes at each site.
+    /// Number of nodes at each site.
     pub nodes_each: usize,
-    /// In milliseconds: the lower half, each site's own last.
+    /// Lower triangle of the round-trip matrix, in milliseconds. Each row ends with the time within that
+    /// site.
     round_trips: Vec<Vec<f64>>,
 }
 
-/// The matrices, each with about as many nodes as a zone has.
+/// Returns all latency matrices, each with about as many nodes as a zone has.
 pub fn all() -> [Sites; 3] {
     [
         Sites::new("19 regions of AWS", 16, AWS),

@@ -1,30 +1,31 @@
-//! What placers know of nodes, each on its own.
+//! Each placer's view of the other nodes' state.
 //!
-//! Time is counted in tasks, of which a hundred arrive a second: a burst, since in the months
-//! that the trace took every view would be fresh. A task is placed before the next one comes.
+//! Time is counted in task arrivals, at 100 per second. This models a burst: at the trace's real pace, over
+//! months, every view would be fresh. Each task is placed before the next one arrives.
 
 use crate::fleet::{Figures, Node};
 use serde::Serialize;
 use std::collections::BTreeMap;
 
 const ARRIVALS_A_SECOND: usize = 100;
-/// What a candidate said of itself in an answer counts for three seconds.
+/// How long the metrics in a candidate's response stay valid: three seconds, counted in arrivals.
 const ANSWER_LASTS: usize = 3 * ARRIVALS_A_SECOND;
-/// Figures go from node to node every two seconds.
+/// Interval at which nodes exchange metrics: two seconds, counted in arrivals.
 const FIGURES_EVERY: usize = 2 * ARRIVALS_A_SECOND;
-/// Each node hears figures of so many before and after it on a ring: it watches these, and
-/// those watch it.
+/// Number of neighbours on each side of the ring from which a node receives metrics: those it watches, and
+/// those that watch it.
 const WATCHED: usize = 3;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Sight {
-    /// All nodes as they are.
+    /// Placers see the current state of all nodes.
     True,
-    /// All nodes as they were up to two seconds ago, and as they answered since.
+    /// Placers see metrics of all nodes that are up to two seconds old, plus recent responses to their
+    /// offers.
     Late,
-    /// As `node/core` has it: figures only of the few that it watches or that watch it, answers
-    /// to its own offers for a while, and of all others what they have when nothing runs there.
+    /// As in `node/core`: a placer sees metrics only from the few nodes that it watches or that watch it,
+    /// plus recent responses to its offers. It assumes that all other nodes are idle.
     Told,
 }
 
@@ -40,13 +41,13 @@ impl Sight {
     }
 }
 
-/// The views of all placers. Nodes go by their index.
+/// The views of all placers. Nodes are identified by index.
 pub struct Views {
     sight: Sight,
     now: usize,
     idle: Vec<Figures>,
     figures: Vec<Figures>,
-    /// By placer and candidate: when it answered, and what.
+    /// Time and metrics of the latest response, by placer and candidate.
     answers: BTreeMap<(usize, usize), (usize, Figures)>,
 }
 
@@ -56,7 +57,7 @@ impl Views {
         Self { sight, now: 0, figures: idle.clone(), idle, answers: BTreeMap::new() }
     }
 
-    /// A task arrives.
+    /// Advances time by one task arrival.
     pub fn advance(&mut self, fleet: &[Node]) {
         self.now += 1;
         if self.now.is_multiple_of(FIGURES_EVERY) {
@@ -68,7 +69,7 @@ impl Views {
         self.answers.insert((placer, candidate), (self.now, figures));
     }
 
-    /// What a placer believes of every node.
+    /// Returns the state of every node as seen by `placer`.
     pub fn of(&self, placer: usize, fleet: &[Node]) -> Vec<Figures> {
         let mut view = match self.sight {
             Sight::True => return fleet.iter().map(Node::figures).collect(),

@@ -1,6 +1,8 @@
-//! How long the windows of a Starlink-like shell take: 1,584 satellites, 100 stations, 95 minutes.
+//! Benchmarks the computation of contact windows for a Starlink-like shell: 1,584 satellites, 100 stations,
+//! 95 minutes.
 //!
-//! `cargo bench -p orbweave-contact --bench precompute [-- ELEMENTS.tle]`, the path from `mesh/contact` on.
+//! Run `cargo bench -p orbweave-contact --bench precompute [--
+//! ELEMENTS.tle]`. The path is relative to `mesh/contact`.
 
 use orbweave_contact::{
     Contact, ContactPlan, Elements, GroundStation, Satellite, Search, Shipment, Walker, WalkerKind,
@@ -10,14 +12,14 @@ use std::error::Error;
 use std::time::{Duration, Instant};
 
 const EPOCH: Wall = Wall(1_734_220_800_000);
-const RATE: u64 = 12_500_000;
+const BYTES_PER_S: u64 = 12_500_000;
 
-// A bench measures; the rule against clocks is for the library.
+// The ban on reading clocks applies to the library, not to benchmarks.
 #[allow(clippy::disallowed_methods)]
-fn timed<T>(what: &str, f: impl FnOnce() -> Result<T, Box<dyn Error>>) -> Result<T, Box<dyn Error>> {
-    let begun = Instant::now();
+fn timed<T>(label: &str, f: impl FnOnce() -> Result<T, Box<dyn Error>>) -> Result<T, Box<dyn Error>> {
+    let start = Instant::now();
     let result = f()?;
-    println!("{:>8} ms  {what}", begun.elapsed().as_millis());
+    println!("{:>8} ms  {label}", start.elapsed().as_millis());
     Ok(result)
 }
 
@@ -41,22 +43,22 @@ fn main() -> Result<(), Box<dyn Error>> {
     })?;
     println!("             {} passes", passes.len());
     let grid = shell.grid()?;
-    let links = timed("crosslinks of its +Grid", || Ok(search.crosslinks(&satellites, &grid)?))?;
+    let links = timed("crosslinks of the shell's +Grid", || Ok(search.crosslinks(&satellites, &grid)?))?;
     println!("             {} windows of {} links", links.len(), grid.len());
 
     let mut plan = ContactPlan::default();
-    timed("a plan of both, in both directions", || {
+    timed("contact plan of passes and crosslinks, in both directions", || {
         for pass in &passes {
             let (from, to) = (pass.satellite, satellites.len() + pass.station);
-            plan.add_both(Contact { from, to, window: pass.window }, RATE)?;
+            plan.add_both(Contact { from, to, window: pass.window }, BYTES_PER_S)?;
         }
         for link in &links {
-            plan.add_both(Contact { from: link.first, to: link.second, window: link.window }, RATE)?;
+            plan.add_both(Contact { from: link.first, to: link.second, window: link.window }, BYTES_PER_S)?;
         }
         Ok(())
     })?;
     println!("             {} contacts", plan.len());
-    timed("earliest arrivals of 1 MB, from each station to the one across the list", || {
+    timed("earliest arrivals of 1 MB, from each station to the one 50 places later in the list", || {
         for i in 0..stations.len() {
             let (from, to) = (satellites.len() + i, satellites.len() + (i + 50) % stations.len());
             let shipment = Shipment {
@@ -75,14 +77,14 @@ fn main() -> Result<(), Box<dyn Error>> {
         let elements = Elements::parse_all(&std::fs::read_to_string(path)?)?;
         let satellites: Vec<Satellite> =
             elements.iter().take(1_584).map(Satellite::from_elements).collect::<Result<_, _>>()?;
-        let what = format!("passes of {} satellites (SGP4) over 100 stations, 10 s steps", satellites.len());
-        let passes = timed(&what, || Ok(search.passes(&satellites, &stations)?))?;
+        let label = format!("passes of {} satellites (SGP4) over 100 stations, 10 s steps", satellites.len());
+        let passes = timed(&label, || Ok(search.passes(&satellites, &stations)?))?;
         println!("             {} passes", passes.len());
     }
     Ok(())
 }
 
-/// A hundred places, spread by the golden angle between 56° south and 56° north.
+/// Returns 100 stations, spread by the golden angle between 56° south and 56° north.
 fn stations() -> Result<Vec<GroundStation>, Box<dyn Error>> {
     let place = |i: i32| {
         let latitude = f64::from(i) * 1.12 - 55.44;

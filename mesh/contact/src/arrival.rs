@@ -1,105 +1,104 @@
-//! The earliest arrival over a contact plan (Araniti et al., "Contact graph routing in DTN space
+//! Earliest-arrival routing over a contact plan (Araniti et al., "Contact graph routing in DTN space
 //! networks: overview, enhancements and performance", IEEE Communications Magazine, 2015).
 //!
-//! A contact is a channel that sends one thing after another: what is to be sent waits for the
-//! contact to begin and for what is reserved before it, must have left before the contact ends,
-//! and then travels at the speed of light. Who comes earlier to such a channel is through no
-//! later, so that Dijkstra's algorithm over nodes is exact. The longest delay of a contact
-//! is counted, so that nothing arrives later than promised.
+//! A contact is a FIFO channel. A shipment waits for the contact to start and for earlier reservations, must
+//! be fully sent before the contact ends, and then travels at the speed of light. Reaching such a channel
+//! earlier never leads to a later arrival, so Dijkstra's algorithm over nodes is exact. Each contact's
+//! maximum delay is used, so that nothing arrives later than predicted.
 
-use crate::plan::{ContactPlan, Micros, Planned, from_then_on};
+use crate::plan::{ContactPlan, Micros, PlannedContact, contacts_ending_after};
 use orbweave_model::Wall;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use thiserror::Error;
 
-/// Something to be brought from one node to another.
+/// Data to be routed from one node to another.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Shipment<I> {
-    /// Where it is.
+    /// Source node.
     pub from: I,
-    /// Where it is wanted.
+    /// Destination node.
     pub to: I,
-    /// Its size.
+    /// Size in bytes.
     pub bytes: u64,
-    /// It can leave from here on.
+    /// Earliest departure time.
     pub ready: Wall,
-    /// It is of no use after.
+    /// Latest acceptable arrival time.
     pub deadline: Wall,
 }
 
-/// One contact of a route.
+/// One transmission of a route, over a single contact.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Hop<I> {
-    /// Who sends.
+    /// Sending node.
     pub from: I,
-    /// Who receives.
+    /// Receiving node.
     pub to: I,
-    /// The contact of the two that begins here.
+    /// Start time of the contact, which identifies it among those between the two nodes.
     pub contact_begins: Wall,
-    /// The first byte leaves.
+    /// Time at which the first byte is sent.
     pub starts: Micros,
-    /// The last byte has left.
+    /// Time at which the last byte has been sent.
     pub sent: Micros,
-    /// The last byte is there.
+    /// Time at which the last byte arrives.
     pub arrives: Micros,
 }
 
-/// The way of a shipment.
+/// The route of a shipment through a contact plan.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Route<I> {
-    /// Contact after contact; none if it is already there.
+    /// Hops in order. Empty if the source is the destination.
     pub hops: Vec<Hop<I>>,
-    /// When all of it is there.
+    /// Time at which the whole shipment has reached the destination.
     pub arrives: Micros,
-    /// What limits the route; nothing if there are no hops.
+    /// The hop with the least capacity, or `None` if there are no hops.
     pub bottleneck: Option<Bottleneck>,
 }
 
-/// The contact of a route that could carry the least from when the shipment reaches it.
+/// The hop of a route whose contact has the least capacity left when the shipment starts on it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Bottleneck {
-    /// Which hop.
+    /// Index of the hop in [`Route::hops`].
     pub hop: usize,
-    /// How many bytes it could carry, the shipment among them.
+    /// Number of bytes that the contact can still carry, including the shipment.
     pub bytes: u64,
 }
 
 impl<I: Ord + Clone> ContactPlan<I> {
-    /// The route by which a shipment arrives first; of equals the one with the fewest hops.
-    /// None if it cannot arrive by its deadline.
+    /// Returns the route with the earliest arrival, breaking ties by the fewest hops. Returns `None` if the
+    /// shipment cannot arrive by its deadline.
     pub fn earliest_arrival(&self, shipment: &Shipment<I>) -> Option<Route<I>> {
         let deadline = Micros::from(shipment.deadline);
         let ready = Micros::from(shipment.ready);
-        // What the search knows best of a node, and the hop that leads there.
+        // The best arrival time and hop count found for each node, and the last hop of that route.
         let mut best: BTreeMap<&I, (Micros, u32)> = BTreeMap::from([(&shipment.from, (ready, 0))]);
-        let mut by: BTreeMap<&I, Hop<I>> = BTreeMap::new();
-        let mut done = BTreeSet::new();
+        let mut last_hops: BTreeMap<&I, Hop<I>> = BTreeMap::new();
+        let mut visited = BTreeSet::new();
         let mut queue = BinaryHeap::from([Reverse((ready, 0_u32, &shipment.from))]);
         while let Some(Reverse((at, hops, node))) = queue.pop() {
             if at > deadline {
                 return None;
             }
             if *node == shipment.to {
-                return Some(self.route(shipment, at, by));
+                return Some(self.build_route(shipment, at, last_hops));
             }
-            if !done.insert(node) {
+            if !visited.insert(node) {
                 continue;
             }
-            for (next, by_begin) in self.contacts.get(node).into_iter().flatten() {
-                if done.contains(next) {
+            for (next, by_start) in self.contacts.get(node).into_iter().flatten() {
+                if visited.contains(next) {
                     continue;
                 }
-                for planned in from_then_on(by_begin, Wall(at.0 / 1_000)) {
-                    let known = best.get(next).copied().unwrap_or((deadline.after(1), 0));
+                for planned in contacts_ending_after(by_start, Wall(at.0 / 1_000)) {
+                    let known = best.get(next).copied().unwrap_or((deadline.saturating_add_us(1), 0));
                     if Micros::from(planned.window.begins) > known.0 {
                         break;
                     }
-                    let Some(sending) = planned.send(at, shipment.bytes) else { continue };
-                    if (sending.arrives, hops + 1) < known {
-                        best.insert(next, (sending.arrives, hops + 1));
-                        by.insert(next, sending.hop(node, next, planned));
-                        queue.push(Reverse((sending.arrives, hops + 1, next)));
+                    let Some(transmission) = planned.plan_transmission(at, shipment.bytes) else { continue };
+                    if (transmission.arrives, hops + 1) < known {
+                        best.insert(next, (transmission.arrives, hops + 1));
+                        last_hops.insert(next, transmission.to_hop(node, next, planned));
+                        queue.push(Reverse((transmission.arrives, hops + 1, next)));
                     }
                 }
             }
@@ -107,53 +106,61 @@ impl<I: Ord + Clone> ContactPlan<I> {
         None
     }
 
-    /// Reserves what a route needs, all of it or nothing.
+    /// Reserves transmission time on every hop of a route. On error, nothing is reserved.
     pub fn reserve(&mut self, shipment: &Shipment<I>, route: &Route<I>) -> Result<(), ReserveError> {
-        for (hop, is) in route.hops.iter().enumerate() {
-            let planned = self.planned(is).ok_or(ReserveError::Gone { hop })?;
-            let sending = planned.send(is.starts, shipment.bytes);
-            if sending.is_none_or(|s| s.starts != is.starts || s.sent > is.sent) {
+        for (hop, route_hop) in route.hops.iter().enumerate() {
+            let planned = self.contact_for_hop(route_hop).ok_or(ReserveError::Gone { hop })?;
+            let transmission = planned.plan_transmission(route_hop.starts, shipment.bytes);
+            if transmission.is_none_or(|s| s.starts != route_hop.starts || s.sent > route_hop.sent) {
                 return Err(ReserveError::Taken { hop });
             }
         }
-        for is in &route.hops {
-            let by_begin = self.contacts.get_mut(&is.from).and_then(|by_to| by_to.get_mut(&is.to));
-            if let Some(planned) = by_begin.and_then(|by_begin| by_begin.get_mut(&is.contact_begins)) {
-                planned.busy_until = is.sent;
+        for route_hop in &route.hops {
+            let by_start =
+                self.contacts.get_mut(&route_hop.from).and_then(|by_to| by_to.get_mut(&route_hop.to));
+            if let Some(planned) = by_start.and_then(|by_start| by_start.get_mut(&route_hop.contact_begins)) {
+                planned.busy_until = route_hop.sent;
             }
         }
         Ok(())
     }
 
-    fn planned(&self, hop: &Hop<I>) -> Option<&Planned> {
+    fn contact_for_hop(&self, hop: &Hop<I>) -> Option<&PlannedContact> {
         self.contacts.get(&hop.from)?.get(&hop.to)?.get(&hop.contact_begins)
     }
 
-    fn route(&self, shipment: &Shipment<I>, arrives: Micros, mut by: BTreeMap<&I, Hop<I>>) -> Route<I> {
+    fn build_route(
+        &self,
+        shipment: &Shipment<I>,
+        arrives: Micros,
+        mut last_hops: BTreeMap<&I, Hop<I>>,
+    ) -> Route<I> {
         let mut hops = Vec::new();
         let mut node = shipment.to.clone();
         while node != shipment.from
-            && let Some(hop) = by.remove(&node)
+            && let Some(hop) = last_hops.remove(&node)
         {
             node = hop.from.clone();
             hops.push(hop);
         }
         hops.reverse();
-        let carries = |hop: &Hop<I>| self.planned(hop).map_or(0, |planned| planned.volume(hop.starts));
-        let bottleneck = hops.iter().map(carries).enumerate().map(|(hop, bytes)| Bottleneck { hop, bytes });
+        let capacity = |hop: &Hop<I>| {
+            self.contact_for_hop(hop).map_or(0, |planned| planned.remaining_capacity(hop.starts))
+        };
+        let bottleneck = hops.iter().map(capacity).enumerate().map(|(hop, bytes)| Bottleneck { hop, bytes });
         let bottleneck = bottleneck.min_by_key(|b| (b.bytes, b.hop));
         Route { hops, arrives, bottleneck }
     }
 }
 
-struct Sending {
+struct Transmission {
     starts: Micros,
     sent: Micros,
     arrives: Micros,
 }
 
-impl Sending {
-    fn hop<I: Clone>(&self, from: &I, to: &I, planned: &Planned) -> Hop<I> {
+impl Transmission {
+    fn to_hop<I: Clone>(&self, from: &I, to: &I, planned: &PlannedContact) -> Hop<I> {
         Hop {
             from: from.clone(),
             to: to.clone(),
@@ -165,39 +172,43 @@ impl Sending {
     }
 }
 
-impl Planned {
-    /// When so many bytes pass that are ready at a time; not at all if the contact ends too early.
-    fn send(&self, ready: Micros, bytes: u64) -> Option<Sending> {
+impl PlannedContact {
+    /// Computes when `bytes` bytes that are available at `ready` would be sent and would arrive. Returns
+    /// `None` if the contact ends too early.
+    fn plan_transmission(&self, ready: Micros, bytes: u64) -> Option<Transmission> {
         let starts = ready.max(self.busy_until);
         let us = (u128::from(bytes) * 1_000_000).div_ceil(u128::from(self.bytes_per_s));
-        let sent = starts.after(u64::try_from(us).unwrap_or(u64::MAX));
+        let sent = starts.saturating_add_us(u64::try_from(us).unwrap_or(u64::MAX));
         let ends = Micros::from(self.window.ends);
-        // At its end a contact is over, also for what is empty. Saturated is never, also on a
-        // link that is always there.
+        // The end of a contact is exclusive, even for an empty shipment. A saturated time means "never", even
+        // on a permanent link.
         let fits = starts < ends && sent <= ends && sent.0 < u64::MAX;
-        fits.then(|| Sending { starts, sent, arrives: sent.after(self.window.delay.max_us) })
+        fits.then(|| Transmission { starts, sent, arrives: sent.saturating_add_us(self.window.delay.max_us) })
     }
 
-    /// The bytes that could pass from a time on.
-    fn volume(&self, from: Micros) -> u64 {
+    /// Returns the number of bytes that the contact can carry between `from` and its end.
+    fn remaining_capacity(&self, from: Micros) -> u64 {
         let us = Micros::from(self.window.ends).0.saturating_sub(from.0);
         u64::try_from(u128::from(us) * u128::from(self.bytes_per_s) / 1_000_000).unwrap_or(u64::MAX)
     }
 }
 
-/// A route that is no longer free. Nothing was reserved; ask for another.
+/// An error for a route that is no longer available. Nothing was reserved; compute a new route.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum ReserveError {
-    /// Its contact is not in the plan.
-    #[error("hop {hop} uses a contact that is not in the plan any more; ask for another route")]
+    /// A hop's contact is not in the plan.
+    #[error("hop {hop} uses a contact that is no longer in the plan; request another route")]
     Gone {
-        /// Which hop.
+        /// Index of the hop in [`Route::hops`].
         hop: usize,
     },
-    /// Something else was reserved there since.
-    #[error("hop {hop} uses a time that is taken, or too short for the bytes; ask for another route")]
+    /// A hop's transmission time has been reserved by another shipment, or is too short.
+    #[error(
+        "the transmission time of hop {hop} is already reserved or too short for the data; request another \
+         route"
+    )]
     Taken {
-        /// Which hop.
+        /// Index of the hop in [`Route::hops`].
         hop: usize,
     },
 }

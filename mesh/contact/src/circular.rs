@@ -1,32 +1,33 @@
-//! A circular orbit that drifts as the Earth's flattening makes it drift (J2, secular).
+//! Circular orbits with the secular drift caused by the Earth's oblateness (J2).
 
 use crate::{Vec3, earth};
 use orbweave_model::Wall;
 use std::f64::consts::TAU;
 use std::time::Duration;
 
-/// The Earth's gravity, km³/s² (WGS-84).
+/// The Earth's gravitational parameter, in km³/s² (WGS-84).
 const MU: f64 = 398_600.441_8;
 /// Second zonal harmonic (WGS-84).
 const J2: f64 = 0.001_082_629_989_05;
 
-/// A circle around the Earth at constant height. Its plane precesses and its satellite
-/// runs at the rates that J2 gives them; nothing else disturbs it.
+/// A circular orbit at constant altitude. J2 is the only perturbation: it determines the precession of the
+/// plane and the satellite's angular rate.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) struct CircularOrbit {
     epoch: Wall,
     radius_km: f64,
     sin_inclination: f64,
     cos_inclination: f64,
-    node: f64,
+    ascending_node: f64,
     node_rate: f64,
-    latitude: f64,
+    argument_of_latitude: f64,
     latitude_rate: f64,
 }
 
 impl CircularOrbit {
-    /// The orbit with a node and an argument of latitude (its angle from the node) at the
-    /// epoch, both in radians. Their bounds are [`crate::Walker`]'s to check.
+    /// Creates an orbit from the right ascension of its ascending node and the argument of latitude (the
+    /// satellite's angle from that node) at the epoch, both in radians. [`crate::Walker`] validates the
+    /// arguments.
     pub(crate) fn new(epoch: Wall, altitude_km: f64, inclination_deg: f64, node: f64, latitude: f64) -> Self {
         let radius_km = earth::RADIUS_KM + altitude_km;
         let inclination = inclination_deg.to_radians();
@@ -39,29 +40,30 @@ impl CircularOrbit {
             radius_km,
             sin_inclination: sin,
             cos_inclination: cos,
-            node,
+            ascending_node: node,
             node_rate: -motion * j2 * cos,
-            latitude,
-            // The drifts of the mean anomaly and of the perigee, which on a circle are one angle.
+            argument_of_latitude: latitude,
+            // Combines the drifts of the mean anomaly and the perigee, which form a single angle in a
+            // circular orbit.
             latitude_rate: motion * (1.0 + j2 * (3.0 - 4.0 * sin * sin)),
         }
     }
 
-    /// When node and latitude were as given.
+    /// Returns the reference time of the orbital elements.
     pub(crate) fn epoch(&self) -> Wall {
         self.epoch
     }
 
-    /// From one crossing of the equator northwards to the next.
+    /// Returns the nodal period: the time between two northward equator crossings.
     pub(crate) fn period(&self) -> Duration {
         Duration::try_from_secs_f64(TAU / self.latitude_rate).unwrap_or(Duration::MAX)
     }
 
-    /// Its position in the inertial frame.
-    pub(crate) fn inertial(&self, wall: Wall) -> Vec3 {
+    /// Returns the satellite's position in the inertial frame.
+    pub(crate) fn inertial_position(&self, wall: Wall) -> Vec3 {
         let seconds = (wall.0 as f64 - self.epoch.0 as f64) / 1_000.0;
-        let node = self.node + self.node_rate * seconds;
-        let latitude = self.latitude + self.latitude_rate * seconds;
+        let node = self.ascending_node + self.node_rate * seconds;
+        let latitude = self.argument_of_latitude + self.latitude_rate * seconds;
         let (sin_u, cos_u) = (libm::sin(latitude), libm::cos(latitude));
         let (sin_n, cos_n) = (libm::sin(node), libm::cos(node));
         Vec3 {

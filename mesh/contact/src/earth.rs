@@ -1,4 +1,4 @@
-//! The Earth: its figure (WGS-84) and its turning (Greenwich mean sidereal time).
+//! The Earth's shape (WGS-84) and rotation (Greenwich mean sidereal time).
 
 use crate::Vec3;
 use orbweave_model::Wall;
@@ -11,10 +11,11 @@ const FLATTENING: f64 = 1.0 / 298.257_223_563;
 const J2000_MS: f64 = 946_728_000_000.0;
 const CENTURY_MS: f64 = 36_525.0 * 86_400_000.0;
 
-/// A moment, with the Earth's orientation at it: computed once for all satellites.
+/// A point in time together with the Earth's orientation, which is computed once and shared by all
+/// satellites.
 ///
-/// UT1 is taken as UTC and the pole as fixed: an error below 0.9 s of turning, 420 m at
-/// the equator, and less than SGP4's own after a day.
+/// UT1 is approximated by UTC, and polar motion is ignored. The error is below 0.9 s of rotation (420 m at
+/// the equator), which is less than SGP4's own error after one day.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Moment {
     wall: Wall,
@@ -24,23 +25,23 @@ pub struct Moment {
 }
 
 impl Moment {
-    /// The moment of a wall time.
+    /// Computes the Earth's orientation at a wall time.
     pub fn at(wall: Wall) -> Self {
         let sidereal = sidereal_angle(wall);
         Self { wall, sidereal, sin: libm::sin(sidereal), cos: libm::cos(sidereal) }
     }
 
-    /// Its wall time.
+    /// Returns the wall time.
     pub fn wall(&self) -> Wall {
         self.wall
     }
 
-    /// Greenwich mean sidereal time as an angle in radians, from 0 to 2π.
+    /// Returns Greenwich mean sidereal time as an angle in radians, from 0 to 2π.
     pub fn sidereal(&self) -> f64 {
         self.sidereal
     }
 
-    /// From the inertial frame of SGP4 (true equator, mean equinox) to the Earth's own.
+    /// Converts a position from SGP4's inertial frame (true equator, mean equinox) to the Earth-fixed frame.
     pub fn to_earth_fixed(&self, inertial: Vec3) -> Vec3 {
         Vec3 {
             x: self.cos * inertial.x + self.sin * inertial.y,
@@ -50,7 +51,8 @@ impl Moment {
     }
 }
 
-/// IAU 1982, as in Vallado, "Fundamentals of Astrodynamics and Applications", eq. 3-47.
+/// Returns Greenwich mean sidereal time in radians, by the IAU 1982 model (Vallado, "Fundamentals of
+/// Astrodynamics and Applications", eq. 3-47).
 fn sidereal_angle(wall: Wall) -> f64 {
     let centuries = (wall.0 as f64 - J2000_MS) / CENTURY_MS;
     let seconds = 67_310.548_41
@@ -59,19 +61,19 @@ fn sidereal_angle(wall: Wall) -> f64 {
     if angle < 0.0 { angle + TAU } else { angle }
 }
 
-/// A place on or above the ellipsoid.
+/// Geodetic coordinates of a point on or above the WGS-84 ellipsoid.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Geodetic {
-    /// North is positive.
+    /// Latitude in degrees; north is positive.
     pub latitude_deg: f64,
-    /// East is positive.
+    /// Longitude in degrees; east is positive.
     pub longitude_deg: f64,
-    /// Above the ellipsoid.
+    /// Height above the ellipsoid, in metres.
     pub altitude_m: f64,
 }
 
 impl Geodetic {
-    /// Its position, fixed to the Earth.
+    /// Returns the position in the Earth-fixed frame.
     pub fn position(&self) -> Vec3 {
         let up = self.up();
         let e2 = FLATTENING * (2.0 - FLATTENING);
@@ -84,7 +86,7 @@ impl Geodetic {
         }
     }
 
-    /// The direction straight up: the normal of the ellipsoid, of length one.
+    /// Returns the local vertical: the unit normal of the ellipsoid.
     pub fn up(&self) -> Vec3 {
         let (latitude, longitude) = (self.latitude_deg.to_radians(), self.longitude_deg.to_radians());
         let cos = libm::cos(latitude);

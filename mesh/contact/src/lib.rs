@@ -1,29 +1,29 @@
-//! Who is in reach of whom, when, how far away, and how soon something can arrive.
+//! Computes contact windows, signal delays and earliest-arrival routes for satellites and ground stations.
 //!
 //! # Contract
 //!
-//! - **The same answer on any machine.** Nothing here reads a clock or performs IO.
-//!   Positions are `f64`, made of `+ - * /`, `sqrt`, and sines from the `libm` crate
-//!   only: those of the platform differ in the last bit from one machine to the next,
-//!   and a contact that begins a millisecond later is another schedule. What leaves
-//!   the geometry is an integer: milliseconds of [`Wall`] time, microseconds of delay.
-//! - **Windows are safe.** A computed [`Window`] lies inside the true one, and begins and
-//!   ends within half a second of it. No pass as long as the stated minimum is missed.
-//!   Every delay inside it is within its [`DelayRange`].
-//! - **Input of peers is checked**: elements, stations, contacts. Nothing panics, and
-//!   everything is bounded by a constant with a name.
+//! - **Deterministic on every machine.** This crate reads no clock and performs no IO. Positions are `f64`
+//!   values computed only with `+ - * /`, `sqrt`, and trigonometry from the `libm` crate. Platform
+//!   implementations differ in the last bit, and a contact that starts a millisecond later is a different
+//!   schedule. Results derived from the geometry are integers: milliseconds of [`Wall`] time and microseconds
+//!   of delay.
+//! - **Windows are conservative.** A computed [`Window`] lies inside the true window, and each of its edges
+//!   is within half a second of the true edge. No pass of at least the requested minimum length is missed.
+//!   Every delay during a window is within its [`DelayRange`].
+//! - **Input from peers is validated**: orbital elements, stations and contacts. Nothing panics, and every
+//!   limit is a named constant.
 //!
-//! | module idea | begins with |
+//! | topic | entry point |
 //! |---|---|
-//! | two-line elements, and SGP4 over them | [`Elements`], [`Propagator`] |
-//! | a Walker shell of circular orbits | [`Walker`] |
-//! | where a satellite is at a moment, fixed to the Earth | [`Satellite`], [`Moment`] |
-//! | where a station is, and what it sees | [`GroundStation`] |
-//! | which satellites are linked | [`Walker::grid`], [`planes`] |
-//! | which satellite serves a station for fifteen seconds | [`allocation`], [`serving`] |
-//! | windows, computed ahead | [`Search`] |
-//! | contacts of many pairs, given or computed | [`ContactPlan`] |
-//! | earliest arrival over them | [`ContactPlan::earliest_arrival`] |
+//! | two-line elements and SGP4 propagation | [`Elements`], [`Propagator`] |
+//! | Walker shells of circular orbits | [`Walker`] |
+//! | a satellite's Earth-fixed position at a given time | [`Satellite`], [`Moment`] |
+//! | station positions and satellite visibility | [`GroundStation`] |
+//! | inter-satellite link topology | [`Walker::grid`], [`planes`] |
+//! | a station's serving satellite in each 15 s interval | [`allocation`], [`serving`] |
+//! | precomputed contact windows | [`Search`] |
+//! | a plan of configured or computed contacts | [`ContactPlan`] |
+//! | earliest-arrival routing | [`ContactPlan::earliest_arrival`] |
 //!
 //! # Example
 //!
@@ -46,7 +46,7 @@
 //! let satellites = shell.satellites()?;
 //! let stations = [GroundStation::new("Zürich", 47.37, 8.54, 400.0, 25.0)?];
 //!
-//! // Every pass of a minute or longer within two hours, and the plan they make.
+//! // Build a plan from all passes of at least a minute within two hours.
 //! let search = Search::new(epoch, Duration::from_secs(7_200), Duration::from_secs(60))?;
 //! let mut plan = ContactPlan::default();
 //! for pass in search.passes(&satellites, &stations)? {
@@ -82,7 +82,7 @@ mod search;
 mod serving;
 mod sgp4;
 mod tle;
-mod tle_lines;
+mod tle_format;
 mod tracker;
 mod vector;
 mod walker;

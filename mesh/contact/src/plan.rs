@@ -1,5 +1,5 @@
-//! A contact plan: who reaches whom, when, how far and how fast; given by pass tables, computed,
-//! or both.
+//! Contact plans: the times, delays and data rates at which nodes can reach each other. Contacts may come
+//! from pass tables, from computation, or both.
 
 use crate::{DelayRange, Window};
 use orbweave_model::Wall;
@@ -7,90 +7,91 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 use thiserror::Error;
 
-/// Contacts of one plan.
+/// Maximum number of contacts in a plan.
 pub const CONTACTS_MAX: usize = 1_000_000;
-/// The longest one-way light time of a contact: an hour and a half, as far as Saturn.
+/// Maximum one-way light time of a contact: 90 minutes, about the distance to Saturn.
 pub const DELAY_US_MAX: u64 = 5_400_000_000;
 
-/// Wall time in microseconds since the Unix epoch: milliseconds are too coarse for light.
+/// Wall time in microseconds since the Unix epoch. Milliseconds are too coarse for light-time delays.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Micros(pub u64);
 
 impl From<Wall> for Micros {
-    /// Saturates.
+    /// Converts milliseconds to microseconds, saturating on overflow.
     fn from(wall: Wall) -> Self {
         Micros(wall.0.saturating_mul(1_000))
     }
 }
 
 impl Micros {
-    /// The first millisecond at which this has been.
+    /// Converts to wall time, rounding up to the next millisecond.
     pub fn wall(self) -> Wall {
         Wall(self.0.div_ceil(1_000))
     }
 
-    pub(crate) fn after(self, us: u64) -> Micros {
+    pub(crate) fn saturating_add_us(self, us: u64) -> Micros {
         Micros(self.0.saturating_add(us))
     }
 }
 
-/// One direction of a link while it is up: `from` can send to `to`.
+/// A time window in which `from` can send to `to`. Each direction of a link is a separate contact.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Contact<I> {
-    /// Who sends.
+    /// Sending node.
     pub from: I,
-    /// Who receives.
+    /// Receiving node.
     pub to: I,
-    /// When, and with what delay.
+    /// Time span and delay range of the contact.
     pub window: Window,
 }
 
 impl<I> Contact<I> {
-    /// A contact that is always there.
+    /// Creates a permanent contact.
     pub fn always(from: I, to: I, delay: DelayRange) -> Self {
         Self { from, to, window: Window { begins: Wall(0), ends: Wall(u64::MAX), delay } }
     }
 
-    /// The same contact the other way.
+    /// Returns this contact with sender and receiver swapped.
     pub fn reversed(self) -> Self {
         Self { from: self.to, to: self.from, window: self.window }
     }
 }
 
-/// What a plan knows of one contact.
+/// A contact's window, data rate and reservations, as stored in a plan.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Planned {
+pub(crate) struct PlannedContact {
     pub(crate) window: Window,
     pub(crate) bytes_per_s: u64,
-    /// What is reserved is sent until here.
+    /// Time at which the last reserved transmission ends.
     pub(crate) busy_until: Micros,
 }
 
-/// Whether somebody can be reached.
+/// The reachability of a node according to a contact plan.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Reach {
-    /// Now, and until the contact ends.
+    /// The node is reachable until its current contacts end.
     Open {
-        /// The latest end of the contacts that are open.
+        /// Latest end time of the open contacts.
         until: Wall,
     },
-    /// Not now: silence is no sign of death.
+    /// The node is between contacts, so its silence does not indicate a failure.
     Dark {
-        /// When the next contact begins.
+        /// Start time of the next contact.
         until: Wall,
     },
-    /// In no contact that the plan knows.
+    /// The plan has no current or future contact to the node.
     Never,
 }
 
-type ByBegin = BTreeMap<Wall, Planned>;
+type ContactsByStart = BTreeMap<Wall, PlannedContact>;
 
-/// Contacts of many pairs. Those of one pair in one direction never overlap: it is one link.
+/// A schedule of contacts between nodes. Contacts with the same sender and receiver never overlap, because
+/// they use the same link.
 #[derive(Debug, Clone)]
 pub struct ContactPlan<I> {
-    /// From, to, begin.
-    pub(crate) contacts: BTreeMap<I, BTreeMap<I, ByBegin>>,
-    sources: BTreeMap<I, BTreeSet<I>>,
+    /// Contacts by sender, receiver and start time.
+    pub(crate) contacts: BTreeMap<I, BTreeMap<I, ContactsByStart>>,
+    senders_by_receiver: BTreeMap<I, BTreeSet<I>>,
     len: usize,
     max: usize,
 }
@@ -102,31 +103,36 @@ impl<I: Ord + Clone> Default for ContactPlan<I> {
 }
 
 impl<I: Ord + Clone> ContactPlan<I> {
-    /// An empty plan that takes at most `max` contacts, and never more than [`CONTACTS_MAX`].
+    /// Creates an empty plan that holds at most `max` contacts, capped at [`CONTACTS_MAX`].
     pub fn bounded(max: usize) -> Self {
-        Self { contacts: BTreeMap::new(), sources: BTreeMap::new(), len: 0, max: max.min(CONTACTS_MAX) }
+        Self {
+            contacts: BTreeMap::new(),
+            senders_by_receiver: BTreeMap::new(),
+            len: 0,
+            max: max.min(CONTACTS_MAX),
+        }
     }
 
-    /// How many contacts it holds.
+    /// Returns the number of contacts.
     pub fn len(&self) -> usize {
         self.len
     }
 
-    /// Whether it holds none.
+    /// Returns whether the plan has no contacts.
     pub fn is_empty(&self) -> bool {
         self.len == 0
     }
 
-    /// The contacts, by sender, receiver and time.
+    /// Iterates over the contacts, ordered by sender, receiver and start time.
     pub fn iter(&self) -> impl Iterator<Item = Contact<I>> + '_ {
         self.contacts.iter().flat_map(|(from, by_to)| {
-            by_to.iter().flat_map(move |(to, by_begin)| {
-                by_begin.values().map(move |planned| contact(from, to, planned))
+            by_to.iter().flat_map(move |(to, by_start)| {
+                by_start.values().map(move |planned| to_contact(from, to, planned))
             })
         })
     }
 
-    /// Takes a contact over which so many bytes a second pass. On an error the plan is unchanged.
+    /// Adds a contact with the given data rate. On error, the plan is unchanged.
     pub fn add(&mut self, contact: Contact<I>, bytes_per_s: u64) -> Result<(), PlanError> {
         let window = contact.window;
         if contact.from == contact.to {
@@ -148,15 +154,15 @@ impl<I: Ord + Clone> ContactPlan<I> {
         if self.len >= self.max {
             return Err(PlanError::Full { max: self.max });
         }
-        let planned = Planned { window, bytes_per_s, busy_until: window.begins.into() };
-        self.sources.entry(contact.to.clone()).or_default().insert(contact.from.clone());
-        let by_begin = self.contacts.entry(contact.from).or_default().entry(contact.to).or_default();
-        by_begin.insert(window.begins, planned);
+        let planned = PlannedContact { window, bytes_per_s, busy_until: window.begins.into() };
+        self.senders_by_receiver.entry(contact.to.clone()).or_default().insert(contact.from.clone());
+        let by_start = self.contacts.entry(contact.from).or_default().entry(contact.to).or_default();
+        by_start.insert(window.begins, planned);
         self.len += 1;
         Ok(())
     }
 
-    /// Takes a contact in both directions, or neither.
+    /// Adds a contact in both directions. On error, neither is added.
     pub fn add_both(&mut self, contact: Contact<I>, bytes_per_s: u64) -> Result<(), PlanError> {
         let back = contact.clone().reversed();
         if let Some(other) = self.overlapping(&back) {
@@ -169,41 +175,42 @@ impl<I: Ord + Clone> ContactPlan<I> {
         self.add(back, bytes_per_s)
     }
 
-    /// Forgets contacts that ended by then.
+    /// Removes the contacts that ended at or before `ended_by`.
     pub fn prune(&mut self, ended_by: Wall) {
         let mut len = 0;
         self.contacts.retain(|from, by_to| {
-            by_to.retain(|to, by_begin| {
-                by_begin.retain(|_, planned| planned.window.ends > ended_by);
-                len += by_begin.len();
-                if by_begin.is_empty()
-                    && let Some(sources) = self.sources.get_mut(to)
+            by_to.retain(|to, by_start| {
+                by_start.retain(|_, planned| planned.window.ends > ended_by);
+                len += by_start.len();
+                if by_start.is_empty()
+                    && let Some(sources) = self.senders_by_receiver.get_mut(to)
                 {
                     sources.remove(from);
                 }
-                !by_begin.is_empty()
+                !by_start.is_empty()
             });
             !by_to.is_empty()
         });
-        self.sources.retain(|_, sources| !sources.is_empty());
+        self.senders_by_receiver.retain(|_, sources| !sources.is_empty());
         self.len = len;
     }
 
-    /// The contact from one to the other that is open at a time, or else the next.
+    /// Returns the contact from `from` to `to` that is open at time `at`, or else the next one.
     pub fn next_contact(&self, from: &I, to: &I, at: Wall) -> Option<Contact<I>> {
-        let by_begin = self.contacts.get(from)?.get(to)?;
-        from_then_on(by_begin, at).next().map(|planned| contact(from, to, planned))
+        let by_start = self.contacts.get(from)?.get(to)?;
+        contacts_ending_after(by_start, at).next().map(|planned| to_contact(from, to, planned))
     }
 
-    /// Whether `from` can send to `to` at a time, and otherwise when.
+    /// Returns whether `from` can send to `to` at time `at`, and when that changes.
     pub fn reach(&self, from: &I, to: &I, at: Wall) -> Reach {
-        self.next_contact(from, to, at).map_or(Reach::Never, |contact| reach(contact.window, at))
+        self.next_contact(from, to, at).map_or(Reach::Never, |contact| reach_at(contact.window, at))
     }
 
-    /// Whether anybody can send to a peer at a time, and otherwise when: the `Dark{until}` of
-    /// membership.
+    /// Returns whether any node can send to `peer` at time `at`, and when that changes. This provides the
+    /// `Dark{until}` state of membership.
     pub fn dark_until(&self, peer: &I, at: Wall) -> Reach {
-        let reaches = self.sources.get(peer).into_iter().flatten().map(|from| self.reach(from, peer, at));
+        let reaches =
+            self.senders_by_receiver.get(peer).into_iter().flatten().map(|from| self.reach(from, peer, at));
         reaches.fold(Reach::Never, |best, next| match (best, next) {
             (Reach::Open { until: a }, Reach::Open { until: b }) => Reach::Open { until: a.max(b) },
             (Reach::Dark { until: a }, Reach::Dark { until: b }) => Reach::Dark { until: a.min(b) },
@@ -214,28 +221,31 @@ impl<I: Ord + Clone> ContactPlan<I> {
     }
 
     fn overlapping(&self, contact: &Contact<I>) -> Option<Window> {
-        let by_begin = self.contacts.get(&contact.from)?.get(&contact.to)?;
-        let (_, before) = by_begin.range(..contact.window.ends).next_back()?;
+        let by_start = self.contacts.get(&contact.from)?.get(&contact.to)?;
+        let (_, before) = by_start.range(..contact.window.ends).next_back()?;
         (before.window.ends > contact.window.begins).then_some(before.window)
     }
 }
 
-/// The contacts of a pair that end after a time, in their order. Since they do not overlap, at
-/// most one of them began before.
-pub(crate) fn from_then_on(by_begin: &ByBegin, at: Wall) -> impl Iterator<Item = &Planned> {
-    let open = by_begin.range(..=at).next_back().map(|(_, planned)| planned);
+/// Iterates in order over a pair's contacts that end after `at`. Contacts do not overlap, so at most one of
+/// them has already started.
+pub(crate) fn contacts_ending_after(
+    by_start: &ContactsByStart,
+    at: Wall,
+) -> impl Iterator<Item = &PlannedContact> {
+    let open = by_start.range(..=at).next_back().map(|(_, planned)| planned);
     let later = match at.0.checked_add(1) {
-        Some(next) => by_begin.range(Wall(next)..),
-        None => by_begin.range(at..at),
+        Some(next) => by_start.range(Wall(next)..),
+        None => by_start.range(at..at),
     };
     open.filter(|planned| planned.window.ends > at).into_iter().chain(later.map(|(_, planned)| planned))
 }
 
-fn contact<I: Clone>(from: &I, to: &I, planned: &Planned) -> Contact<I> {
+fn to_contact<I: Clone>(from: &I, to: &I, planned: &PlannedContact) -> Contact<I> {
     Contact { from: from.clone(), to: to.clone(), window: planned.window }
 }
 
-fn reach(window: Window, at: Wall) -> Reach {
+fn reach_at(window: Window, at: Wall) -> Reach {
     if window.begins <= at {
         Reach::Open { until: window.ends }
     } else {
@@ -243,43 +253,46 @@ fn reach(window: Window, at: Wall) -> Reach {
     }
 }
 
-/// A contact that a plan does not take.
+/// An error from adding a contact to a plan.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum PlanError {
-    /// A node is no contact of its own.
-    #[error("a contact joins two nodes; this one names the same twice")]
+    /// The sender and the receiver are the same node.
+    #[error("the contact's sender and receiver are the same node; a contact needs two different nodes")]
     WithItself,
-    /// Ends before it begins.
+    /// The contact does not end after it starts.
     #[error("the contact begins at {begins} and ends at {ends} UTC; it must end after it begins")]
     Empty {
-        /// As given.
+        /// Start time of the rejected contact.
         begins: Wall,
-        /// As given.
+        /// End time of the rejected contact.
         ends: Wall,
     },
-    /// Nothing passes.
-    #[error("the contact carries no bytes; give its bytes a second")]
+    /// The data rate is zero.
+    #[error("the contact's data rate is zero; specify its bytes per second")]
     NoRate,
-    /// A delay that cannot be.
+    /// The delay range is inverted or exceeds [`DELAY_US_MAX`].
     #[error("the contact's delay is from {min_us} to {max_us} µs; give a range up to 5,400,000,000")]
     Delay {
-        /// As given.
+        /// Minimum delay of the rejected contact.
         min_us: u64,
-        /// As given.
+        /// Maximum delay of the rejected contact.
         max_us: u64,
     },
-    /// The pair has a contact then.
-    #[error("the pair already has a contact from {begins} to {ends} UTC; join the two, or leave one out")]
+    /// The contact overlaps an existing contact with the same sender and receiver.
+    #[error(
+        "the contact overlaps another between the same nodes, from {begins} to {ends} UTC; merge the two, \
+         or leave one out"
+    )]
     Overlaps {
-        /// Of the other.
+        /// Start time of the existing contact.
         begins: Wall,
-        /// Of the other.
+        /// End time of the existing contact.
         ends: Wall,
     },
-    /// No more room.
-    #[error("the plan holds {max} contacts, as many as it may; prune it, or plan a shorter time")]
+    /// The plan is at capacity.
+    #[error("the plan has reached its limit of {max} contacts; prune it, or plan a shorter period")]
     Full {
-        /// Its bound.
+        /// Maximum number of contacts in the plan.
         max: usize,
     },
 }

@@ -1,4 +1,4 @@
-//! A satellite: a name, and an orbit that says where it is.
+//! Satellites and their positions.
 
 use crate::sgp4::PropagatorError;
 use crate::{CircularOrbit, Elements, Moment, Propagator, Vec3};
@@ -6,7 +6,7 @@ use orbweave_model::Wall;
 use std::time::Duration;
 use thiserror::Error;
 
-/// A named satellite, ready to be asked where it is.
+/// A named satellite with an orbit from which its position can be computed.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Satellite {
     name: String,
@@ -20,7 +20,7 @@ enum Orbit {
 }
 
 impl Satellite {
-    /// A satellite that SGP4 propagates from its elements.
+    /// Creates a satellite whose position is propagated from `elements` with SGP4.
     pub fn from_elements(elements: &Elements) -> Result<Self, OrbitError> {
         let name = elements.name.clone();
         match Propagator::new(elements) {
@@ -29,17 +29,18 @@ impl Satellite {
         }
     }
 
-    /// A satellite on a circular orbit.
+    /// Creates a satellite on a circular orbit.
     pub(crate) fn circular(name: impl Into<String>, orbit: CircularOrbit) -> Self {
         Self { name: name.into(), orbit: Orbit::Circular(orbit) }
     }
 
-    /// Its name.
+    /// Returns the satellite's name.
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// When its elements were true. SGP4 strays by one to three kilometres a day from there.
+    /// Returns the epoch of the orbital elements. SGP4's error grows by one to three kilometres per day from
+    /// this time.
     pub fn epoch(&self) -> Wall {
         match &self.orbit {
             Orbit::Elements(propagator) => propagator.epoch(),
@@ -47,7 +48,7 @@ impl Satellite {
         }
     }
 
-    /// How long it takes once around the Earth, as it was at the epoch.
+    /// Returns the orbital period at the epoch.
     pub fn period(&self) -> Duration {
         match &self.orbit {
             Orbit::Elements(propagator) => propagator.period(),
@@ -55,39 +56,40 @@ impl Satellite {
         }
     }
 
-    /// Its position, fixed to the Earth. Fails where the elements lead nowhere any more,
-    /// since it has decayed or they are too old.
+    /// Returns the position in the Earth-fixed frame. Fails if the satellite has decayed or its elements are
+    /// too old.
     pub fn position(&self, moment: &Moment) -> Result<Vec3, OrbitError> {
         self.inertial(moment.wall()).map(|p| moment.to_earth_fixed(p))
     }
 
-    /// Its position in the inertial frame (true equator, mean equinox).
+    /// Returns the position in the inertial frame (true equator, mean equinox).
     pub fn inertial(&self, wall: Wall) -> Result<Vec3, OrbitError> {
         match &self.orbit {
-            Orbit::Circular(orbit) => Ok(orbit.inertial(wall)),
+            Orbit::Circular(orbit) => Ok(orbit.inertial_position(wall)),
             Orbit::Elements(propagator) => {
                 propagator.inertial(wall).map_err(|why| OrbitError { satellite: self.name.clone(), why })
             }
         }
     }
 
-    /// Its position, fixed to the Earth, or nothing. Makes no error text: for tight loops.
+    /// Returns the position in the Earth-fixed frame, or `None` if it cannot be computed. Unlike
+    /// [`Self::position`], this does not allocate an error, so it suits tight loops.
     pub fn whereabouts(&self, moment: &Moment) -> Option<Vec3> {
         let inertial = match &self.orbit {
-            Orbit::Circular(orbit) => orbit.inertial(moment.wall()),
+            Orbit::Circular(orbit) => orbit.inertial_position(moment.wall()),
             Orbit::Elements(propagator) => propagator.inertial(moment.wall()).ok()?,
         };
         Some(moment.to_earth_fixed(inertial))
     }
 }
 
-/// A satellite whose orbit cannot be computed.
+/// An error from computing a satellite's orbit.
 #[derive(Debug, Clone, PartialEq, Error)]
 #[error("satellite {satellite:?}: {why}")]
 pub struct OrbitError {
-    /// Which one.
+    /// Name of the satellite.
     pub satellite: String,
-    /// Why not.
+    /// The underlying propagation error.
     #[source]
     pub why: PropagatorError,
 }

@@ -1,53 +1,54 @@
-//! Contact windows, computed ahead for many pairs.
+//! Precomputes contact windows for many pairs of satellites and stations.
 //!
-//! A coarse step finds them, bisection their edges. The step is the shortest pass that must not be
-//! missed, so that each such pass has a sample inside. A gap shorter than the step, in a window
-//! longer than it, is not seen; elevation rises once and falls once in a pass, so that
-//! ground passes have none.
+//! The search samples visibility at a coarse step to find windows, then bisects to find their edges. The step
+//! is the length of the shortest pass that must not be missed, so every such pass contains a sample. A gap
+//! shorter than the step inside a longer window may be missed. Ground passes have no such gaps, because
+//! elevation rises and falls only once per pass.
 
-use crate::tracker::{Tracker, Window};
+use crate::tracker::{Window, WindowTracker};
 use crate::{GroundStation, Moment, Satellite, Vec3, line_of_sight};
 use orbweave_model::Wall;
 use std::time::Duration;
 use thiserror::Error;
 
-/// A longer step would lose precision of the delay range.
+/// Maximum sampling step. A longer step would make delay ranges less precise.
 pub const STEP_MAX: Duration = Duration::from_secs(60);
-/// Steps of one search.
+/// Maximum number of steps in a search.
 pub const STEPS_MAX: usize = 1_000_000;
-/// Windows that one search returns.
+/// Maximum number of windows that a search returns.
 pub const WINDOWS_MAX: usize = 4_000_000;
 
-/// A stretch of time, cut into steps.
+/// A search for contact windows over a time span that is sampled at regular steps.
 #[derive(Debug, Clone)]
 pub struct Search {
     moments: Vec<Moment>,
 }
 
-/// A satellite above a station.
+/// A period in which a satellite is visible from a ground station.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Pass {
     /// Index of the satellite.
     pub satellite: usize,
     /// Index of the station.
     pub station: usize,
-    /// When.
+    /// Time span and delay range of the pass.
     pub window: Window,
 }
 
-/// Two satellites in sight of each other.
+/// A period in which two satellites have line of sight.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Crosslink {
-    /// Index of the one,
+    /// Index of the first satellite.
     pub first: usize,
-    /// and of the other.
+    /// Index of the second satellite.
     pub second: usize,
-    /// When.
+    /// Time span and delay range of the crosslink.
     pub window: Window,
 }
 
 impl Search {
-    /// A search from `begins` for `length`, which misses no pass of `shortest_pass` or longer.
+    /// Creates a search that starts at `begins`, covers `length`, and finds every pass of at least
+    /// `shortest_pass`.
     pub fn new(begins: Wall, length: Duration, shortest_pass: Duration) -> Result<Self, SearchError> {
         if shortest_pass < Duration::from_secs(1) {
             return Err(SearchError::Step { shortest_pass });
@@ -62,18 +63,18 @@ impl Search {
         Ok(Self { moments: walls.map(|wall| Moment::at(Wall(wall))).collect() })
     }
 
-    /// Every pass of every satellite over every station, by satellite, station and time.
-    /// A satellite whose elements lead nowhere at some time is in sight of nobody then.
+    /// Returns all passes of the satellites over the stations, sorted by satellite, station and time. A
+    /// satellite counts as not visible whenever its position cannot be computed.
     pub fn passes(
         &self,
         satellites: &[Satellite],
         stations: &[GroundStation],
     ) -> Result<Vec<Pass>, SearchError> {
         let mut found = Vec::new();
-        let mut trackers = vec![Tracker::default(); stations.len()];
+        let mut trackers = vec![WindowTracker::default(); stations.len()];
         for (i, satellite) in satellites.iter().enumerate() {
             let first = found.len();
-            let mut note = |station, window: Option<Window>| {
+            let mut record_pass = |station, window: Option<Window>| {
                 found.extend(window.map(|window| Pass { satellite: i, station, window }));
             };
             let mut previous = None;
@@ -86,34 +87,36 @@ impl Search {
                         continue;
                     }
                     let range_at = |wall| station.range_if_seen(satellite.whereabouts(&Moment::at(wall))?);
-                    note(j, tracker.sample(previous, at, range, range_at));
+                    record_pass(j, tracker.sample(previous, at, range, range_at));
                 }
                 previous = Some(at);
             }
             for (j, tracker) in trackers.iter_mut().enumerate() {
-                note(j, tracker.close());
+                record_pass(j, tracker.close());
             }
             if found.len() > WINDOWS_MAX {
                 return Err(SearchError::TooMany);
             }
-            if let Some(of_this) = found.get_mut(first..) {
-                of_this.sort_unstable();
+            if let Some(satellite_passes) = found.get_mut(first..) {
+                satellite_passes.sort_unstable();
             }
         }
         Ok(found)
     }
 
-    /// When the satellites of each pair see each other past the Earth, by pair and time.
+    /// Returns the windows in which each pair of satellites has line of sight, sorted by pair and time.
     pub fn crosslinks(
         &self,
         satellites: &[Satellite],
         pairs: &[(usize, usize)],
     ) -> Result<Vec<Crosslink>, SearchError> {
-        let of = |index: usize| satellites.get(index).ok_or(SearchError::NoSuchSatellite { index });
-        let ends: Vec<_> =
-            pairs.iter().map(|&(a, b)| Ok((of(a)?, of(b)?))).collect::<Result<_, SearchError>>()?;
+        let satellite_at = |index: usize| satellites.get(index).ok_or(SearchError::NoSuchSatellite { index });
+        let endpoints: Vec<_> = pairs
+            .iter()
+            .map(|&(a, b)| Ok((satellite_at(a)?, satellite_at(b)?)))
+            .collect::<Result<_, SearchError>>()?;
         let mut found = Vec::new();
-        let mut trackers = vec![Tracker::default(); pairs.len()];
+        let mut trackers = vec![WindowTracker::default(); pairs.len()];
         let mut positions: Vec<Option<Vec3>> = Vec::with_capacity(satellites.len());
         let mut previous = None;
         for moment in &self.moments {
@@ -121,7 +124,7 @@ impl Search {
             positions.clear();
             positions.extend(satellites.iter().map(|s| s.whereabouts(moment)));
             let position = |index: usize| positions.get(index).copied().flatten();
-            for ((&(first, second), (a, b)), tracker) in pairs.iter().zip(&ends).zip(&mut trackers) {
+            for ((&(first, second), (a, b)), tracker) in pairs.iter().zip(&endpoints).zip(&mut trackers) {
                 let range = range_if_clear(position(first), position(second));
                 let range_at = |wall| {
                     let moment = Moment::at(wall);
@@ -135,8 +138,8 @@ impl Search {
             }
             previous = Some(at);
         }
-        let still = pairs.iter().zip(&mut trackers);
-        found.extend(still.filter_map(|(&(first, second), tracker)| {
+        let pair_trackers = pairs.iter().zip(&mut trackers);
+        found.extend(pair_trackers.filter_map(|(&(first, second), tracker)| {
             Some(Crosslink { first, second, window: tracker.close()? })
         }));
         found.sort_unstable();
@@ -149,32 +152,33 @@ fn range_if_clear(a: Option<Vec3>, b: Option<Vec3>) -> Option<f64> {
     line_of_sight(a, b).then(|| (b - a).norm())
 }
 
-/// A search that cannot be made.
+/// An error from creating or running a [`Search`].
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum SearchError {
-    /// Too fine.
-    #[error("the shortest pass to be found is {shortest_pass:?}; give a second or more")]
+    /// `shortest_pass` is less than one second.
+    #[error("the shortest pass to search for is {shortest_pass:?}; give at least one second")]
     Step {
-        /// As asked.
+        /// The requested minimum pass length.
         shortest_pass: Duration,
     },
-    /// Nothing, or too much.
+    /// The time span is empty or needs more than [`STEPS_MAX`] steps.
     #[error(
-        "{length:?} in steps of {shortest_pass:?} is nothing, or more than 1,000,000 steps; search less at once"
+        "a search over {length:?} in steps of {shortest_pass:?} is empty or has more than 1,000,000 steps; \
+         search a shorter, non-empty period"
     )]
     Length {
-        /// As asked.
+        /// The requested time span.
         length: Duration,
-        /// As asked.
+        /// The requested minimum pass length.
         shortest_pass: Duration,
     },
-    /// A pair names a satellite that is not there.
-    #[error("a pair names satellite {index}, which is not in the list")]
+    /// A pair contains a satellite index that is out of range.
+    #[error("a pair refers to satellite {index}, which is not in the list")]
     NoSuchSatellite {
-        /// Its index.
+        /// The invalid index.
         index: usize,
     },
-    /// More than we hold.
-    #[error("more than 4,000,000 windows; search a shorter time or fewer pairs at once")]
+    /// The search found more than [`WINDOWS_MAX`] windows.
+    #[error("the search found more than 4,000,000 windows; search a shorter period or fewer pairs")]
     TooMany,
 }

@@ -1,11 +1,11 @@
-//! SGP4 for satellites near the Earth (periods below 225 minutes), after Hoots and Roehrich,
-//! "Spacetrack Report 3", and Vallado et al., "Revisiting Spacetrack Report 3", AIAA 2006-6753,
-//! with the WGS-72 constants under which element sets are made.
+//! The SGP4 propagator for near-Earth satellites (periods below 225 minutes). It follows Hoots and Roehrich,
+//! "Spacetrack Report 3", and Vallado et al., "Revisiting Spacetrack Report 3", AIAA 2006-6753, and uses the
+//! WGS-72 constants with which element sets are generated. Intermediate quantities are named as in the
+//! report.
 //!
-//! The `sgp4` crate is the reference in this crate's tests, and is not linked otherwise: its
-//! `libm` feature calls `num_traits::Float`, which turns to the platform's sines as soon as any
-//! crate of the build enables `num-traits/std`. Many do, and then two machines disagree.
-//! Names of intermediate quantities are those of the report.
+//! The `sgp4` crate is used only as the reference in tests. Its `libm` feature calls `num_traits::Float`,
+//! which switches to the platform's trigonometry as soon as any crate in the build enables `num-traits/std`.
+//! Many crates do, and results would then differ between machines.
 
 use crate::{Elements, Vec3};
 use orbweave_model::Wall;
@@ -20,14 +20,15 @@ const J3: f64 = -0.000_002_538_81;
 const J4: f64 = -0.000_001_655_97;
 const J3_BY_J2: f64 = J3 / J2;
 const TWO_THIRDS: f64 = 2.0 / 3.0;
-/// From here on the Moon and the Sun count (SDP4).
+/// Orbital period from which lunar and solar perturbations matter (SDP4).
 const DEEP_SPACE_MINUTES: f64 = 225.0;
-/// Beyond this the elements say nothing any more, whichever way.
+/// Maximum time before or after the epoch for which elements are propagated: ten years.
 const MINUTES_MAX: f64 = 10.0 * 365.25 * 1_440.0;
 const KEPLER_STEPS_MAX: u32 = 10;
 const KEPLER_PRECISION: f64 = 1e-12;
 
-/// What SGP4 derives from elements once, to be asked for positions.
+/// An SGP4 propagator: coefficients derived once from a satellite's elements, from which positions are
+/// computed.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Propagator {
     epoch_ns: i128,
@@ -39,9 +40,9 @@ pub struct Propagator {
     node: f64,
     perigee: f64,
     anomaly: f64,
-    /// Mean motion as Brouwer defines it, radians a minute.
+    /// Brouwer mean motion, in radians per minute.
     motion: f64,
-    /// Semi-major axis at the epoch, Earth radii.
+    /// Semi-major axis at the epoch, in Earth radii.
     axis: f64,
     con41: f64,
     x1mth2: f64,
@@ -55,11 +56,11 @@ pub struct Propagator {
     t2cof: f64,
     xlcof: f64,
     aycof: f64,
-    /// Absent for a perigee below 220 km, where the report truncates.
+    /// Higher-order drag terms. `None` for a perigee below 220 km, where the report omits them.
     drag: Option<Drag>,
 }
 
-/// The terms of higher order in the drag.
+/// The higher-order drag terms of SGP4.
 #[derive(Debug, Clone, PartialEq)]
 struct Drag {
     eta: f64,
@@ -77,16 +78,16 @@ struct Drag {
 }
 
 impl Propagator {
-    /// Prepares elements.
+    /// Creates a propagator from orbital elements.
     pub fn new(elements: &Elements) -> Result<Self, PropagatorError> {
         let ecc = elements.eccentricity;
         let inclination = elements.inclination_deg.to_radians();
         let perigee = elements.perigee_deg.to_radians();
         let anomaly = elements.mean_anomaly_deg.to_radians();
         let kozai = elements.mean_motion * TAU / 1_440.0;
-        let sane =
+        let all_finite =
             [inclination, perigee, anomaly, elements.node_deg, elements.bstar].iter().all(|x| x.is_finite());
-        if !(sane && (0.0..1.0).contains(&ecc) && kozai.is_finite() && kozai > 0.0) {
+        if !(all_finite && (0.0..1.0).contains(&ecc) && kozai.is_finite() && kozai > 0.0) {
             return Err(PropagatorError::Elements);
         }
 
@@ -109,12 +110,12 @@ impl Propagator {
         let con42 = 1.0 - 5.0 * cos_i2;
         let con41 = -con42 - cos_i2 - cos_i2;
         let rp = axis * (1.0 - ecc);
-        // The published cases begin with perigees below ground; an apogee there is no orbit.
+        // Some published test cases start with a perigee below ground, so reject only an apogee below ground.
         if axis * (1.0 + ecc) < 1.0 {
             return Err(PropagatorError::Elements);
         }
 
-        let (sfour, qzms24) = atmosphere(rp);
+        let (sfour, qzms24) = density_parameters(rp);
         let tsi = 1.0 / (axis - sfour);
         let eta = axis * ecc * tsi;
         let etasq = eta * eta;
@@ -204,23 +205,23 @@ impl Propagator {
         })
     }
 
-    /// When the elements were true.
+    /// Returns the epoch of the elements.
     pub fn epoch(&self) -> Wall {
         Wall(u64::try_from(self.epoch_ns / 1_000_000).unwrap_or(0))
     }
 
-    /// How long it takes once around the Earth, by its mean motion.
+    /// Returns the orbital period, derived from the mean motion.
     pub fn period(&self) -> Duration {
         Duration::try_from_secs_f64(TAU / self.motion * 60.0).unwrap_or(Duration::MAX)
     }
 
-    /// The position at a wall time, in the inertial frame (true equator, mean equinox).
+    /// Returns the position at a wall time, in the inertial frame (true equator, mean equinox).
     pub fn inertial(&self, wall: Wall) -> Result<Vec3, PropagatorError> {
         let since_ns = i128::from(wall.0) * 1_000_000 - self.epoch_ns;
         self.after(since_ns as f64 / 60e9)
     }
 
-    /// The position so many minutes after the epoch (or before it), in the same frame.
+    /// Returns the inertial position `t` minutes after the epoch. `t` may be negative.
     pub fn after(&self, t: f64) -> Result<Vec3, PropagatorError> {
         if t.is_nan() || t.abs() > MINUTES_MAX {
             return Err(PropagatorError::TooFar);
@@ -229,33 +230,33 @@ impl Propagator {
         self.short_period(secular)
     }
 
-    /// Gravity's and the drag's slow effects.
+    /// Applies the secular (long-term) effects of gravity and drag.
     fn secular(&self, t: f64) -> Result<Secular, PropagatorError> {
         let t2 = t * t;
         let drifted = self.anomaly + self.anomaly_dot * t;
         let mut anomaly = drifted;
         let mut perigee = self.perigee + self.perigee_dot * t;
         let node = self.node + self.node_dot * t + self.node_cf * t2;
-        let mut shrink = 1.0 - self.cc1 * t;
-        let mut rounding = self.bstar * self.cc4 * t;
-        let mut ahead = self.t2cof * t2;
+        let mut axis_factor = 1.0 - self.cc1 * t;
+        let mut eccentricity_decay = self.bstar * self.cc4 * t;
+        let mut anomaly_correction = self.t2cof * t2;
         if let Some(drag) = &self.drag {
             let root = 1.0 + drag.eta * libm::cos(drifted);
             let shift = drag.omgcof * t + drag.xmcof * (root * root * root - drag.delmo);
             anomaly += shift;
             perigee -= shift;
             let (t3, t4) = (t2 * t, t2 * t2);
-            shrink = shrink - drag.d2 * t2 - drag.d3 * t3 - drag.d4 * t4;
-            rounding += self.bstar * drag.cc5 * (libm::sin(anomaly) - drag.sin_anomaly);
-            ahead = ahead + drag.t3cof * t3 + t4 * (drag.t4cof + t * drag.t5cof);
+            axis_factor = axis_factor - drag.d2 * t2 - drag.d3 * t3 - drag.d4 * t4;
+            eccentricity_decay += self.bstar * drag.cc5 * (libm::sin(anomaly) - drag.sin_anomaly);
+            anomaly_correction = anomaly_correction + drag.t3cof * t3 + t4 * (drag.t4cof + t * drag.t5cof);
         }
-        let eccentricity = self.eccentricity - rounding;
+        let eccentricity = self.eccentricity - eccentricity_decay;
         if !(-0.001..1.0).contains(&eccentricity) {
             return Err(PropagatorError::Decayed);
         }
-        anomaly += self.motion * ahead;
+        anomaly += self.motion * anomaly_correction;
         Ok(Secular {
-            axis: self.axis * shrink * shrink,
+            axis: self.axis * axis_factor * axis_factor,
             eccentricity: eccentricity.max(1e-6),
             anomaly: anomaly % TAU,
             perigee: perigee % TAU,
@@ -263,13 +264,13 @@ impl Propagator {
         })
     }
 
-    /// The fast effects within a revolution, and the position that comes of all.
+    /// Applies the periodic perturbations and returns the resulting position.
     fn short_period(&self, s: Secular) -> Result<Vec3, PropagatorError> {
         let inverse = 1.0 / (s.axis * (1.0 - s.eccentricity * s.eccentricity));
         let axn = s.eccentricity * libm::cos(s.perigee);
         let ayn = s.eccentricity * libm::sin(s.perigee) + inverse * self.aycof;
         let u = (s.anomaly + s.perigee + inverse * self.xlcof * axn) % TAU;
-        let (sin_e, cos_e) = kepler(u, axn, ayn);
+        let (sin_e, cos_e) = solve_kepler(u, axn, ayn);
 
         let ecose = axn * cos_e + ayn * sin_e;
         let esine = axn * sin_e - ayn * cos_e;
@@ -316,12 +317,12 @@ struct Secular {
     node: f64,
 }
 
-/// Root of the gravity constant, in Earth radii and minutes.
+/// Returns the square root of the gravitational parameter, in units of Earth radii and minutes.
 fn ke() -> f64 {
     60.0 / (RADIUS_KM * RADIUS_KM * RADIUS_KM / MU).sqrt()
 }
 
-/// Element sets carry the mean motion as Kozai defined it; the theory wants Brouwer's.
+/// Converts the Kozai mean motion of an element set to the Brouwer mean motion that SGP4 uses.
 fn brouwer_motion(kozai: f64, cos_i2: f64, omeosq_three_halves: f64) -> f64 {
     let ak = libm::pow(ke() / kozai, TWO_THIRDS);
     let d1 = 0.75 * J2 * (3.0 * cos_i2 - 1.0) / omeosq_three_halves;
@@ -330,8 +331,8 @@ fn brouwer_motion(kozai: f64, cos_i2: f64, omeosq_three_halves: f64) -> f64 {
     kozai / (1.0 + d1 / (adel * adel))
 }
 
-/// The two parameters of the density of the air, for a perigee radius in Earth radii.
-fn atmosphere(rp: f64) -> (f64, f64) {
+/// Returns the two atmospheric density parameters for a perigee radius in Earth radii.
+fn density_parameters(rp: f64) -> (f64, f64) {
     let perigee_km = (rp - 1.0) * RADIUS_KM;
     let s_km = if perigee_km < 98.0 {
         20.0
@@ -344,8 +345,8 @@ fn atmosphere(rp: f64) -> (f64, f64) {
     (s_km / RADIUS_KM + 1.0, q * q * q * q)
 }
 
-/// Kepler's equation by Newton's steps; sine and cosine of the eccentric longitude.
-fn kepler(u: f64, axn: f64, ayn: f64) -> (f64, f64) {
+/// Solves Kepler's equation by Newton's method, and returns the sine and cosine of the eccentric longitude.
+fn solve_kepler(u: f64, axn: f64, ayn: f64) -> (f64, f64) {
     let mut longitude = u;
     let (mut sin, mut cos) = (libm::sin(u), libm::cos(u));
     for _ in 0..KEPLER_STEPS_MAX {
@@ -360,25 +361,25 @@ fn kepler(u: f64, axn: f64, ayn: f64) -> (f64, f64) {
     (sin, cos)
 }
 
-/// Why SGP4 gives no position.
+/// An error from SGP4 initialization or propagation.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum PropagatorError {
-    /// Numbers that no orbit has.
-    #[error("its elements are of no orbit around the Earth; fetch them again")]
+    /// The elements do not describe a valid Earth orbit.
+    #[error("its elements do not describe an Earth orbit; fetch them again")]
     Elements,
-    /// Too far out for this theory.
+    /// The orbit needs the deep-space model (SDP4), which is not implemented.
     #[error(
-        "its period of {period_min} minutes is 225 or more, where Moon and Sun count (SDP4), which \
-         is not computed here; describe its contacts by a pass table"
+        "its period of {period_min} minutes is 225 or more and needs the deep-space model (SDP4), which is \
+         not supported; describe its contacts with a pass table"
     )]
     DeepSpace {
-        /// Of one revolution.
+        /// Orbital period in minutes.
         period_min: u32,
     },
-    /// It fell.
-    #[error("by its elements it has decayed by then; fetch newer ones")]
+    /// The orbit has decayed by the requested time.
+    #[error("its elements predict that its orbit has decayed by that time; fetch newer ones")]
     Decayed,
-    /// The time asked for is years from the epoch.
-    #[error("the time asked for is more than ten years from the epoch of its elements; fetch newer ones")]
+    /// The requested time is more than ten years from the epoch.
+    #[error("the requested time is more than ten years from the epoch of its elements; fetch newer ones")]
     TooFar,
 }

@@ -1,46 +1,47 @@
-//! From samples of who is in sight to windows with exact edges.
+//! Turns visibility samples into contact windows with precise edges.
 
 use crate::light::{DelayRange, LIGHT_KM_S};
 use orbweave_model::Wall;
 
-/// A window begins and ends at most this much inside the true one.
+/// Maximum distance by which each edge of a computed window lies inside the true window.
 pub const EDGE_MS: u64 = 500;
-/// Covers what three samples do not tell about the range between them.
+/// Margin added to a delay range to cover the interpolation error between samples.
 const DELAY_MARGIN_US: f64 = 1.0;
 
-/// When two see each other, and how far apart in light time they are then.
+/// A time span in which two nodes have line of sight, with the range of signal delays during it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Window {
-    /// From here,
+    /// Start time.
     pub begins: Wall,
-    /// to here.
+    /// End time.
     pub ends: Wall,
-    /// Any signal within it takes as long as this says.
+    /// Bounds on the one-way delay of any signal sent during the window.
     pub delay: DelayRange,
 }
 
-/// Follows one pair through rising samples, and says when a window closed.
+/// Tracks the visibility of one pair over samples in time order, and emits each window when it closes.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Tracker(Option<Open>);
+pub(crate) struct WindowTracker(Option<OpenWindow>);
 
 #[derive(Debug, Clone)]
-struct Open {
-    begins: u64,
-    /// The last two samples: time, and square of the range.
-    before: Option<(u64, f64)>,
+struct OpenWindow {
+    start_ms: u64,
+    /// The sample before `last`. Each sample is a time and a squared range.
+    previous: Option<(u64, f64)>,
     last: (u64, f64),
-    min: f64,
-    max: f64,
+    min_range_squared: f64,
+    max_range_squared: f64,
 }
 
-impl Tracker {
-    /// Whether the pair was in sight at the last sample.
+impl WindowTracker {
+    /// Returns whether the pair was visible at the last sample.
     pub(crate) fn is_open(&self) -> bool {
         self.0.is_some()
     }
 
-    /// Takes the sample at `at`: the range if the pair is in sight. `previous` is the time of the
-    /// sample before it, `range_at` the range at any time between the two.
+    /// Processes the sample at time `at`, and returns the window if it has just closed. `range` is `Some` if
+    /// the pair is visible. `previous` is the time of the preceding sample, and `range_at` computes the range
+    /// at any time between the two.
     pub(crate) fn sample(
         &mut self,
         previous: Option<u64>,
@@ -52,10 +53,10 @@ impl Tracker {
             (None, None) => None,
             (None, Some(range)) => {
                 let edge = match previous {
-                    Some(dark) => edge(dark, (at, range), &mut range_at),
+                    Some(hidden_at) => bisect_edge(hidden_at, (at, range), &mut range_at),
                     None => (at, range),
                 };
-                let mut open = Open::new(edge);
+                let mut open = OpenWindow::new(edge);
                 open.push((at, range));
                 self.0 = Some(open);
                 None
@@ -65,33 +66,39 @@ impl Tracker {
                 None
             }
             (Some(open), None) => {
-                let lit = (open.last.0, open.last.1.sqrt());
-                open.push(edge(at, lit, &mut range_at));
+                let visible = (open.last.0, open.last.1.sqrt());
+                open.push(bisect_edge(at, visible, &mut range_at));
                 self.close()
             }
         }
     }
 
-    /// Ends what is still open where it was last seen.
+    /// Closes the open window, if any, at its last visible sample.
     pub(crate) fn close(&mut self) -> Option<Window> {
         let open = self.0.take()?;
         let us = |range2: f64| range2.max(0.0).sqrt() / LIGHT_KM_S * 1e6;
         let delay = DelayRange {
-            min_us: (us(open.min) - DELAY_MARGIN_US).floor() as u64,
-            max_us: (us(open.max) + DELAY_MARGIN_US).ceil() as u64,
+            min_us: (us(open.min_range_squared) - DELAY_MARGIN_US).floor() as u64,
+            max_us: (us(open.max_range_squared) + DELAY_MARGIN_US).ceil() as u64,
         };
-        (open.begins < open.last.0).then_some(Window {
-            begins: Wall(open.begins),
+        (open.start_ms < open.last.0).then_some(Window {
+            begins: Wall(open.start_ms),
             ends: Wall(open.last.0),
             delay,
         })
     }
 }
 
-impl Open {
+impl OpenWindow {
     fn new((at, range): (u64, f64)) -> Self {
         let range2 = range * range;
-        Self { begins: at, before: None, last: (at, range2), min: range2, max: range2 }
+        Self {
+            start_ms: at,
+            previous: None,
+            last: (at, range2),
+            min_range_squared: range2,
+            max_range_squared: range2,
+        }
     }
 
     fn push(&mut self, (at, range): (u64, f64)) {
@@ -100,39 +107,44 @@ impl Open {
         }
         let next = (at, range * range);
         self.include(next.1);
-        if let Some(turn) = self.before.and_then(|before| turning_point(before, self.last, next)) {
-            self.include(turn);
+        if let Some(extremum) = self.previous.and_then(|before| parabola_extremum(before, self.last, next)) {
+            self.include(extremum);
         }
-        self.before = Some(self.last);
+        self.previous = Some(self.last);
         self.last = next;
     }
 
     fn include(&mut self, range2: f64) {
-        self.min = self.min.min(range2);
-        self.max = self.max.max(range2);
+        self.min_range_squared = self.min_range_squared.min(range2);
+        self.max_range_squared = self.max_range_squared.max(range2);
     }
 }
 
-/// The extreme of the parabola through three samples, if it lies between them. The square of a
-/// range is smooth: at the steps we take, it leaves the parabola by metres.
-fn turning_point(a: (u64, f64), b: (u64, f64), c: (u64, f64)) -> Option<f64> {
+/// Returns the extreme value of the parabola through three samples, if it lies between them. The squared
+/// range is smooth, so at the step sizes used the parabola is accurate to metres.
+fn parabola_extremum(a: (u64, f64), b: (u64, f64), c: (u64, f64)) -> Option<f64> {
     let (tb, tc) = ((b.0 - a.0) as f64, (c.0 - a.0) as f64);
-    let rise_ab = (b.1 - a.1) / tb;
-    let rise_bc = (c.1 - b.1) / (tc - tb);
-    let bend = (rise_bc - rise_ab) / tc;
-    let turn = 0.5 * tb - 0.5 * rise_ab / bend;
-    // Without a bend this is no number, and within no bounds.
-    (turn > 0.0 && turn < tc).then_some(a.1 + rise_ab * turn + bend * turn * (turn - tb))
+    let slope_ab = (b.1 - a.1) / tb;
+    let slope_bc = (c.1 - b.1) / (tc - tb);
+    let curvature = (slope_bc - slope_ab) / tc;
+    let vertex = 0.5 * tb - 0.5 * slope_ab / curvature;
+    // With zero curvature, `vertex` is infinite or NaN and fails the range check.
+    (vertex > 0.0 && vertex < tc).then_some(a.1 + slope_ab * vertex + curvature * vertex * (vertex - tb))
 }
 
-/// The last time in sight, to `EDGE_MS`, on the way from one in sight to one out of it.
-fn edge(mut dark: u64, mut lit: (u64, f64), range_at: &mut impl FnMut(Wall) -> Option<f64>) -> (u64, f64) {
-    while dark.abs_diff(lit.0) > EDGE_MS {
-        let middle = dark.midpoint(lit.0);
+/// Bisects between a hidden and a visible time to find the edge of a window, to within `EDGE_MS`. Returns the
+/// visible sample nearest to the edge.
+fn bisect_edge(
+    mut hidden_at: u64,
+    mut visible: (u64, f64),
+    range_at: &mut impl FnMut(Wall) -> Option<f64>,
+) -> (u64, f64) {
+    while hidden_at.abs_diff(visible.0) > EDGE_MS {
+        let middle = hidden_at.midpoint(visible.0);
         match range_at(Wall(middle)) {
-            Some(range) => lit = (middle, range),
-            None => dark = middle,
+            Some(range) => visible = (middle, range),
+            None => hidden_at = middle,
         }
     }
-    lit
+    visible
 }

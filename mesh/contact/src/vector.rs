@@ -1,30 +1,30 @@
-//! Three numbers with a direction.
+//! Three-dimensional vectors.
 
 use std::ops::Sub;
 
-/// A position or direction from the centre of the Earth, in kilometres unless said otherwise.
+/// A position or direction relative to the Earth's centre, in kilometres unless stated otherwise.
 #[derive(Debug, Clone, Copy, PartialEq, Default)]
 pub struct Vec3 {
-    /// Towards the first axis of the frame.
+    /// Component along the frame's x axis.
     pub x: f64,
-    /// Towards the second.
+    /// Component along the frame's y axis.
     pub y: f64,
-    /// Towards the north pole.
+    /// Component towards the north pole.
     pub z: f64,
 }
 
 impl Vec3 {
-    /// The scalar product.
+    /// Returns the dot product.
     pub fn dot(self, other: Vec3) -> f64 {
         self.x * other.x + self.y * other.y + self.z * other.z
     }
 
-    /// The length.
+    /// Returns the Euclidean length.
     pub fn norm(self) -> f64 {
         self.dot(self).sqrt()
     }
 
-    /// The vector product.
+    /// Returns the cross product.
     pub fn cross(self, other: Vec3) -> Vec3 {
         Vec3 {
             x: self.y * other.z - self.z * other.y,

@@ -1,78 +1,78 @@
-//! A Walker shell: planes evenly turned, satellites evenly spaced in each.
+//! Walker constellations: evenly spaced orbital planes, each with evenly spaced satellites.
 //!
-//! Its orbits are exact circles with the drift that J2 gives them, not SGP4 over invented
-//! elements. A shell is a design: its satellites keep their stations, so that the grid
-//! keeps its shape for as long as a scenario lasts, the altitude is the one asked for
-//! (SGP4's mean elements differ from it by kilometres, and breathe), and a position
-//! costs a quarter of the time.
+//! The orbits are exact circles with J2 drift, rather than SGP4 over synthetic elements, because a shell is
+//! an idealized design with station-keeping. The grid therefore keeps its shape for a whole scenario, and the
+//! altitude is exactly as configured (with SGP4's mean elements it would differ by kilometres, and
+//! oscillate). Computing a position also takes a quarter of the time.
 
 use crate::{CircularOrbit, Satellite};
 use orbweave_model::Wall;
 use std::f64::consts::{PI, TAU};
 use thiserror::Error;
 
-/// Satellites of one shell.
+/// Maximum number of satellites in a shell.
 pub const SHELL_MAX: usize = 100_000;
 
-/// How the planes are spread.
+/// The way a shell's orbital planes are distributed around the equator.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum WalkerKind {
-    /// Over 360 degrees (Starlink). Every plane has two neighbours.
+    /// The planes span 360 degrees (Starlink). Every plane has two neighbours.
     Delta,
-    /// Over 180 degrees (Iridium, OneWeb). Between the first and the last plane runs a seam,
-    /// across which satellites fly against one another.
+    /// The planes span 180 degrees (Iridium, OneWeb). At the seam between the first and the last plane,
+    /// satellites move in opposite directions.
     Star,
 }
 
-/// A shell in Walker's notation *i*: *t*/*p*/*f*.
+/// A constellation shell in Walker notation *i*: *t*/*p*/*f*.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Walker {
-    /// The first part of the satellites' names.
+    /// Prefix of the satellites' names.
     pub name: String,
-    /// How the planes are spread.
+    /// Distribution of the orbital planes.
     pub kind: WalkerKind,
-    /// From 0 to 180.
+    /// Inclination *i*, from 0 to 180 degrees.
     pub inclination_deg: f64,
-    /// Above the equatorial radius.
+    /// Altitude above the equatorial radius, in kilometres.
     pub altitude_km: f64,
-    /// *p*.
+    /// Number of orbital planes, *p*.
     pub planes: u32,
-    /// *t* / *p*.
+    /// Number of satellites in each plane, *t* / *p*.
     pub satellites_per_plane: u32,
-    /// *f*, less than the planes: each plane is this many *t*-ths of a turn ahead of the one before.
+    /// Phasing factor *f*, less than the number of planes. Each plane's satellites are *f* / *t* of a
+    /// revolution ahead of those in the previous plane.
     pub phasing: u32,
-    /// When the first satellite crosses the equator at right ascension zero.
+    /// Time at which the first satellite crosses the equator at right ascension zero.
     pub epoch: Wall,
 }
 
 impl Walker {
-    /// The satellites, plane by plane: number `plane * satellites_per_plane + slot`, named
-    /// `name-plane-slot`.
+    /// Returns all satellites, plane by plane. Each has the index `plane * satellites_per_plane + slot` and
+    /// the name `name-plane-slot`.
     pub fn satellites(&self) -> Result<Vec<Satellite>, WalkerError> {
         self.check()?;
         let (planes, slots) = (self.planes, self.satellites_per_plane);
         Ok((0..planes)
             .flat_map(|plane| (0..slots).map(move |slot| (plane, slot)))
-            .map(|(plane, slot)| self.at(plane, slot))
+            .map(|(plane, slot)| self.build_satellite(plane, slot))
             .collect())
     }
 
-    /// The one satellite of a plane and slot, both counted from zero.
+    /// Returns the satellite at a zero-based plane and slot.
     pub fn satellite(&self, plane: u32, slot: u32) -> Result<Satellite, WalkerError> {
         self.check()?;
-        let fault = |what, is: u32, give| {
-            Err(WalkerError { shell: self.name.clone(), what, is: is.to_string(), give })
+        let invalid = |parameter, value: u32, expected| {
+            Err(WalkerError { shell: self.name.clone(), parameter, value: value.to_string(), expected })
         };
         if plane >= self.planes {
-            return fault("plane of a satellite", plane, "less than the number of planes");
+            return invalid("plane of a satellite", plane, "less than the number of planes");
         }
         if slot >= self.satellites_per_plane {
-            return fault("slot of a satellite", slot, "less than the satellites of a plane");
+            return invalid("slot of a satellite", slot, "less than the number of satellites per plane");
         }
-        Ok(self.at(plane, slot))
+        Ok(self.build_satellite(plane, slot))
     }
 
-    fn at(&self, plane: u32, slot: u32) -> Satellite {
+    fn build_satellite(&self, plane: u32, slot: u32) -> Satellite {
         let (planes, slots) = (f64::from(self.planes), f64::from(self.satellites_per_plane));
         let spread = match self.kind {
             WalkerKind::Delta => TAU,
@@ -86,30 +86,32 @@ impl Walker {
     }
 
     pub(crate) fn check(&self) -> Result<(), WalkerError> {
-        let fault = |what, is: String, give| Err(WalkerError { shell: self.name.clone(), what, is, give });
+        let invalid = |parameter, value: String, expected| {
+            Err(WalkerError { shell: self.name.clone(), parameter, value, expected })
+        };
         let total = u64::from(self.planes) * u64::from(self.satellites_per_plane);
         if total == 0 || total > SHELL_MAX as u64 {
-            return fault("number of satellites", total.to_string(), "from 1 to 100000");
+            return invalid("number of satellites", total.to_string(), "from 1 to 100000");
         }
         if self.phasing >= self.planes {
-            return fault("phasing", self.phasing.to_string(), "less than the number of planes");
+            return invalid("phasing", self.phasing.to_string(), "less than the number of planes");
         }
         if !(self.inclination_deg >= 0.0 && self.inclination_deg <= 180.0) {
-            return fault("inclination in degrees", self.inclination_deg.to_string(), "from 0 to 180");
+            return invalid("inclination in degrees", self.inclination_deg.to_string(), "from 0 to 180");
         }
         if !(self.altitude_km >= 120.0 && self.altitude_km <= 50_000.0) {
-            return fault("altitude in kilometres", self.altitude_km.to_string(), "from 120 to 50000");
+            return invalid("altitude in kilometres", self.altitude_km.to_string(), "from 120 to 50000");
         }
         Ok(())
     }
 }
 
-/// A shell that cannot be.
+/// An error for an invalid shell parameter or satellite index.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
-#[error("shell {shell:?}: {what} is {is}; give a number {give}")]
+#[error("shell {shell:?}: {parameter} is {value}; give a number {expected}")]
 pub struct WalkerError {
     shell: String,
-    what: &'static str,
-    is: String,
-    give: &'static str,
+    parameter: &'static str,
+    value: String,
+    expected: &'static str,
 }

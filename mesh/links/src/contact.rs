@@ -1,70 +1,72 @@
-//! Links that open and close, and whose delay follows the time.
+//! Contact schedules and time-varying delays for links.
 
 use orbweave_model::Mono;
 use std::fmt::Debug;
 use std::time::Duration;
 
-/// When a link is open.
+/// The time windows in which a link is open.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Contacts {
     windows: Vec<(Mono, Mono)>,
-    /// After this all begins anew; never, if there is none.
+    /// Period in nanoseconds after which the windows repeat, or `None` if they do not repeat.
     period: Option<u64>,
 }
 
 impl Contacts {
-    /// Contacts from a beginning to an end each, in any order; those that overlap are one.
+    /// Creates a schedule from `(start, end)` pairs in any order. Overlapping windows are merged.
     pub fn new(mut windows: Vec<(Mono, Mono)>) -> Self {
-        windows.retain(|(begin, end)| begin < end);
+        windows.retain(|(start, end)| start < end);
         windows.sort_unstable();
         let mut merged: Vec<(Mono, Mono)> = Vec::with_capacity(windows.len());
-        for (begin, end) in windows {
+        for (start, end) in windows {
             match merged.last_mut() {
-                Some(last) if begin <= last.1 => last.1 = last.1.max(end),
-                _ => merged.push((begin, end)),
+                Some(last) if start <= last.1 => last.1 = last.1.max(end),
+                _ => merged.push((start, end)),
             }
         }
         Self { windows: merged, period: None }
     }
 
-    /// The same contacts again and again, in the past too.
+    /// Repeats the schedule with the given period, both forwards and backwards in time.
     pub fn every(self, period: Duration) -> Self {
         let period = u64::try_from(period.as_nanos()).unwrap_or(u64::MAX).max(1);
-        let within = |(begin, end): (Mono, Mono)| {
-            let length = (end.0 - begin.0).min(period);
-            let begin = begin.0 % period;
-            let rest = (begin + length).saturating_sub(period);
-            [(Mono(begin), Mono(begin + length - rest)), (Mono(0), Mono(rest))]
+        let within = |(start, end): (Mono, Mono)| {
+            let length = (end.0 - start.0).min(period);
+            let start = start.0 % period;
+            let rest = (start + length).saturating_sub(period);
+            [(Mono(start), Mono(start + length - rest)), (Mono(0), Mono(rest))]
         };
         let windows = self.windows.into_iter().flat_map(within).collect();
         Self { period: Some(period), ..Self::new(windows) }
     }
 
-    /// Whether a contact is on.
+    /// Returns whether the link is open at time `at`.
     pub fn is_open(&self, at: Mono) -> bool {
         self.opens(at) == at
     }
 
-    /// The beginning of the next contact, or `at` itself while one is on; the end of
-    /// time after the last.
+    /// Returns the start of the next contact, or `at` if the link is open. Returns the maximum time if no
+    /// contact remains.
     pub fn opens(&self, at: Mono) -> Mono {
-        let (since, within) = self.turn(at);
-        let next = self.windows.partition_point(|(_, end)| *end <= within);
+        let (period_start, offset) = self.split_at_period(at);
+        let next = self.windows.partition_point(|(_, end)| *end <= offset);
         let first = self.windows.first().zip(self.period);
         match (self.windows.get(next), first) {
-            (Some((begin, _)), _) => Mono(since.saturating_add(within.max(*begin).0)),
-            (None, Some(((begin, _), period))) => Mono(since.saturating_add(period).saturating_add(begin.0)),
+            (Some((start, _)), _) => Mono(period_start.saturating_add(offset.max(*start).0)),
+            (None, Some(((start, _), period))) => {
+                Mono(period_start.saturating_add(period).saturating_add(start.0))
+            }
             (None, None) => Mono(u64::MAX),
         }
     }
 
-    /// The end of the contact that is on, if it ends.
+    /// Returns the end of the current contact, or `None` if the link is closed or stays open forever.
     pub fn closes(&self, at: Mono) -> Option<Mono> {
-        let (since, within) = self.turn(at);
-        let next = self.windows.partition_point(|(_, end)| *end <= within);
-        let (_, end) = self.windows.get(next).filter(|(begin, _)| *begin <= within)?;
-        // One that lasts over the end of a turn goes on in the next.
-        let over = match (self.period, self.windows.first()) {
+        let (period_start, offset) = self.split_at_period(at);
+        let next = self.windows.partition_point(|(_, end)| *end <= offset);
+        let (_, end) = self.windows.get(next).filter(|(start, _)| *start <= offset)?;
+        // A contact that reaches the end of a period continues into the next one.
+        let carry_over = match (self.period, self.windows.first()) {
             (Some(period), Some((Mono(0), rest))) if end.0 == period => {
                 if rest.0 == period {
                     return None;
@@ -73,29 +75,29 @@ impl Contacts {
             }
             _ => 0,
         };
-        Some(Mono(since.saturating_add(end.0).saturating_add(over)))
+        Some(Mono(period_start.saturating_add(end.0).saturating_add(carry_over)))
     }
 
-    /// When the turn began in which a time lies, and how far into it that is.
-    fn turn(&self, at: Mono) -> (u64, Mono) {
-        let within = self.period.map_or(at.0, |period| at.0 % period);
-        (at.0 - within, Mono(within))
+    /// Returns the start of the period that contains `at`, and the offset of `at` within it.
+    fn split_at_period(&self, at: Mono) -> (u64, Mono) {
+        let offset = self.period.map_or(at.0, |period| at.0 % period);
+        (at.0 - offset, Mono(offset))
     }
 
-    /// All contacts in order, none touching another; of those that repeat, one turn.
+    /// Returns the windows, sorted and disjoint. For a repeating schedule, returns those of one period.
     pub fn windows(&self) -> &[(Mono, Mono)] {
         &self.windows
     }
 }
 
-/// A delay that depends on the time, as that between two satellites does.
+/// A delay that varies over time, such as the delay between two satellites.
 pub trait DelayAt: Debug + Send + Sync {
-    /// The delay of what is sent then.
+    /// Returns the delay of a message sent at time `at`.
     fn delay_at(&self, at: Mono) -> Duration;
 }
 
-/// A delay that was computed ahead at even steps; between two of them it is drawn as a
-/// straight line. It repeats from the beginning at its end.
+/// A table of delays at regular intervals, with linear interpolation between them. The table repeats after
+/// its last entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DelayTable {
     step: Duration,
@@ -103,7 +105,7 @@ pub struct DelayTable {
 }
 
 impl DelayTable {
-    /// One value a step, in microseconds.
+    /// Creates a table from one delay per `step`, in microseconds.
     pub fn new(step: Duration, micros: Vec<u32>) -> Self {
         Self { step: step.max(Duration::from_nanos(1)), micros }
     }
@@ -126,7 +128,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn contacts_that_touch_are_one_and_the_next_is_found() {
+    fn adjacent_contacts_merge_and_the_next_opening_is_found() {
         let at = |(a, b)| (Mono(a), Mono(b));
         let contacts = Contacts::new([(30, 40), (5, 10), (10, 15), (8, 9), (7, 7)].map(at).to_vec());
         assert_eq!(contacts.windows(), [(5, 15), (30, 40)].map(at));
@@ -136,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn contacts_that_repeat_go_on_over_the_end_of_a_turn() {
+    fn repeating_contacts_continue_across_the_period_boundary() {
         let at = |(a, b)| (Mono(a), Mono(b));
         let contacts =
             Contacts::new([(1_030, 1_040), (90, 110)].map(at).to_vec()).every(Duration::from_nanos(100));
@@ -152,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn a_delay_table_is_drawn_as_straight_lines_and_repeats() {
+    fn a_delay_table_interpolates_linearly_and_repeats() {
         let table = DelayTable::new(Duration::from_secs(1), vec![1_000, 3_000, 2_000]);
         let at = |ms: u64| table.delay_at(Mono(ms * 1_000_000)).as_micros();
         assert_eq!(

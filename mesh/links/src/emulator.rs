@@ -1,70 +1,70 @@
-//! Links with a queue of their own, for whoever has none.
+//! Emulated links with a built-in delivery queue, for callers without an event queue of their own.
 
 use crate::{Links, Parcel, Queue, Topology};
 use orbweave_model::Mono;
 
-/// Takes messages and gives them when they arrive.
+/// A link emulator that queues sent messages and returns each at its arrival time.
 #[derive(Debug)]
 pub struct Emulator<P> {
     links: Links<P>,
-    waiting: Waiting<P>,
+    in_flight: InFlight<P>,
 }
 
 impl<P: Clone> Emulator<P> {
-    /// Links whose luck comes from this seed.
+    /// Creates an emulator whose random choices derive from `seed`.
     pub fn new(seed: u64, topology: impl Topology + 'static) -> Self {
-        Self { links: Links::new(seed, topology), waiting: Waiting { queue: Queue::default(), bytes: 0 } }
+        Self { links: Links::new(seed, topology), in_flight: InFlight { queue: Queue::default(), bytes: 0 } }
     }
 
-    /// Takes a message.
+    /// Sends a message over the emulated link.
     pub fn send(&mut self, now: Mono, parcel: Parcel<P>) {
-        self.links.send(now, parcel, |at, parcel| self.waiting.put(at, parcel));
+        self.links.send(now, parcel, |at, parcel| self.in_flight.put(at, parcel));
     }
 
-    /// When to call [`Emulator::poll`] next.
+    /// Returns the time at which to call [`Emulator::poll`] next.
     pub fn next_due(&self) -> Option<Mono> {
-        self.waiting.queue.next_at()
+        self.in_flight.queue.next_at()
     }
 
-    /// The next message that has arrived by now.
+    /// Returns the next message that has arrived by `now`.
     pub fn poll(&mut self, now: Mono) -> Option<Parcel<P>> {
-        while let Some(parcel) = self.waiting.pop(now) {
-            let Self { links, waiting } = self;
-            if let Some(parcel) = links.arrive(now, parcel, |at, parcel| waiting.put(at, parcel)) {
+        while let Some(parcel) = self.in_flight.pop(now) {
+            let Self { links, in_flight } = self;
+            if let Some(parcel) = links.arrive(now, parcel, |at, parcel| in_flight.put(at, parcel)) {
                 return Some(parcel);
             }
         }
         None
     }
 
-    /// Bytes of all messages on their way.
+    /// Returns the total size of all messages in flight.
     pub fn bytes_on_the_way(&self) -> u64 {
-        self.waiting.bytes
+        self.in_flight.bytes
     }
 
-    /// Nothing passes in this direction any more.
+    /// Cuts the link in the direction from `from` to `to`, blocking all traffic.
     pub fn cut(&mut self, from: u32, to: u32) {
         self.links.cut(from, to);
     }
 
-    /// Takes one cut away.
+    /// Undoes one [`Emulator::cut`] of the direction from `from` to `to`.
     pub fn mend(&mut self, now: Mono, from: u32, to: u32) {
-        self.links.mend(now, from, to, |at, parcel| self.waiting.put(at, parcel));
+        self.links.mend(now, from, to, |at, parcel| self.in_flight.put(at, parcel));
     }
 
-    /// The links themselves: weather, counters.
+    /// Returns the underlying links, for setting network impairments or reading counters.
     pub fn links(&mut self) -> &mut Links<P> {
         &mut self.links
     }
 }
 
 #[derive(Debug)]
-struct Waiting<P> {
+struct InFlight<P> {
     queue: Queue<Parcel<P>>,
     bytes: u64,
 }
 
-impl<P> Waiting<P> {
+impl<P> InFlight<P> {
     fn put(&mut self, at: Mono, parcel: Parcel<P>) {
         self.bytes += u64::from(parcel.bytes);
         self.queue.put(at, parcel);

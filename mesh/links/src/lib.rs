@@ -1,9 +1,9 @@
-//! What a link does to packets: when a message arrives, and whether it does.
+//! A network link emulator that decides when, and whether, each message arrives.
 //!
-//! Sans-IO and generic over what is carried. It knows ends by a number and messages by
-//! their size; it takes the time as an argument and its luck from a seed. The simulator
-//! puts arrivals on its own queue; whoever carries real packets uses an [`Emulator`],
-//! which has a queue:
+//! The crate is sans-IO and generic over the payload. It identifies endpoints by number, needs only the size
+//! of each message, takes the time as an argument, and derives all randomness from a seed. The simulator
+//! schedules arrivals on its own queue. Code that carries real packets uses an [`Emulator`], which includes a
+//! queue:
 //!
 //! ```
 //! use orbweave_links::{Care, Emulator, LinkModel, Parcel, Uniform};
@@ -17,8 +17,8 @@
 //! assert_eq!(net.poll(Mono(41_000_000)).map(|p| p.payload), Some("hello"));
 //! ```
 //!
-//! Each direction of a link is a link of its own: model, cut and luck. Nothing is kept
-//! for a direction that never carried anything.
+//! Each direction of a link has its own model, cut state and random number generator. No state is kept for a
+//! direction that has never carried a message.
 
 mod clock;
 mod contact;

@@ -1,81 +1,83 @@
-//! Links and weather as people write them in files: the simulator's scenarios, and what real nodes
-//! are told with `--links`.
+//! File syntax for link models and network impairments, used in simulator scenarios and in the `--links` file
+//! of real nodes.
 
 use crate::{Burst, Class, Contacts, LinkModel, Loss, Weather};
 use orbweave_model::Mono;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// The longest way of a bit.
+/// Maximum configurable delay.
 const DELAY_MAX_MS: u64 = 3_600_000;
 const MILLION: u32 = 1_000_000;
 
-/// What is wrong with which field.
+/// The result of a validation. An error contains the name of the invalid field and the reason.
 pub type Checked = Result<(), (&'static str, String)>;
 
-/// A link, or several that are alike. What it does not say is as it is elsewhere.
+/// The configuration of one link or a group of links. Unset fields keep the values that would otherwise
+/// apply.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
 pub struct LinkLine {
-    /// Between each two of these nodes, in both directions; of a single one all its links.
+    /// Selects the links between every pair of these nodes, in both directions. A single node selects all of
+    /// its links.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub between: Vec<String>,
-    /// In one direction: from each of these, or from all.
+    /// Selects one direction: the links from these nodes, or from all nodes if empty.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub from: Vec<String>,
-    /// To each of these, or to all.
+    /// Selects one direction: the links to these nodes, or to all nodes if empty.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub to: Vec<String>,
-    /// What it is like where nothing else is said.
+    /// Preset that provides the defaults for the other fields.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub class: Option<Class>,
-    /// What a bit takes from end to end, in milliseconds; of a satellite beside what light takes.
+    /// One-way propagation delay, in milliseconds. For a satellite link, it is added to the light time.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub delay_ms: Option<u64>,
-    /// The mean of what comes on top, in milliseconds.
+    /// Mean additional random delay, in milliseconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub jitter_ms: Option<u64>,
-    /// Bandwidth.
+    /// Bandwidth, in bits per second.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub bits_per_s: Option<u64>,
-    /// What may wait for the line; what comes then is dropped.
+    /// Capacity of the send queue, in bytes. Packets that do not fit are dropped.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub queue_bytes: Option<u64>,
-    /// Packets of a million that are lost, each by itself.
+    /// Rate of independent packet loss, in parts per million.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub loss_ppm: Option<u32>,
-    /// Losses that come together.
+    /// Model of bursty packet loss.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub burst: Option<Burst>,
-    /// Packets of a million that arrive twice.
+    /// Rate of packet duplication, in parts per million.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub duplicate_ppm: Option<u32>,
-    /// Packets of a million that are overtaken,
+    /// Rate of packet reordering, in parts per million.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reorder_ppm: Option<u32>,
-    /// by what was sent up to so many milliseconds later.
+    /// Maximum extra delay of a reordered packet, in milliseconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reorder_ms: Option<u64>,
-    /// When it is open, in milliseconds since the start; without this always.
+    /// Windows in which the link is open, in milliseconds since the start. By default, it is always open.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub contacts: Option<Vec<ContactLine>>,
-    /// The contacts come again after so many milliseconds.
+    /// Period with which the contacts repeat, in milliseconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub every_ms: Option<u64>,
 }
 
-/// A contact as it is written in files.
+/// A contact window in a configuration file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub struct ContactLine {
-    /// Where it begins, in milliseconds since the start.
+    /// Start of the window, in milliseconds since the start of the run.
     pub from_ms: u64,
-    /// Where it ends.
+    /// End of the window, in milliseconds since the start of the run.
     pub to_ms: u64,
 }
 
 impl LinkLine {
-    /// Whether its numbers make sense.
+    /// Checks that all values are in range and consistent.
     pub fn check(&self) -> Checked {
         let burst = self.burst.unwrap_or(Burst { enter_ppm: 0, leave_ppm: 0, loss_ppm: 0 });
         let ppm = [
@@ -87,62 +89,70 @@ impl LinkLine {
         let ms =
             [("delay-ms", self.delay_ms), ("jitter-ms", self.jitter_ms), ("reorder-ms", self.reorder_ms)];
         if let Some((field, Some(ppm))) = ppm.into_iter().find(|(_, ppm)| *ppm > Some(MILLION)) {
-            return Err((field, format!("{ppm} of a million")));
+            return Err((field, format!("{ppm} is more than one million")));
         }
         if let Some((field, Some(ms))) = ms.into_iter().find(|(_, ms)| *ms > Some(DELAY_MAX_MS)) {
-            return Err((field, format!("{ms} ms; at most {DELAY_MAX_MS}")));
+            return Err((field, format!("{ms} ms exceeds the maximum of {DELAY_MAX_MS}")));
         }
         if self.bits_per_s == Some(0) {
-            return Err(("bits-per-s", "nothing would ever pass: write contacts = [] for that".to_owned()));
+            return Err((
+                "bits-per-s",
+                "must not be zero; to block all traffic, write contacts = []".to_owned(),
+            ));
         }
         if let Some(wrong) = self.contacts.iter().flatten().find(|contact| contact.from_ms >= contact.to_ms) {
-            let why = format!("one from {} to {} ms ends before it begins", wrong.from_ms, wrong.to_ms);
-            return Err(("contacts", why));
+            let reason =
+                format!("the contact from {} to {} ms must end after it begins", wrong.from_ms, wrong.to_ms);
+            return Err(("contacts", reason));
         }
         match (self.every_ms, &self.contacts) {
-            (Some(0), _) => Err(("every-ms", "0 ms; at least 1".to_owned())),
-            (Some(_), None) => Err(("every-ms", "there are no contacts that could come again".to_owned())),
+            (Some(0), _) => Err(("every-ms", "must be at least 1 ms".to_owned())),
+            (Some(_), None) => Err(("every-ms", "there are no contacts to repeat".to_owned())),
             _ => Ok(()),
         }
     }
 
-    /// Whether it names nodes, and so is not about all links.
+    /// Returns whether this entry selects specific nodes, rather than all links.
     pub fn names_nodes(&self) -> bool {
         !(self.between.is_empty() && self.from.is_empty() && self.to.is_empty())
     }
 
-    /// Whether it is about the direction from one node to another; `is` says whether a name means
-    /// the first of them, or the second.
-    pub(crate) fn is_about(&self, is: impl Fn(&str) -> (bool, bool)) -> bool {
-        let any =
-            |names: &[String], which: fn((bool, bool)) -> bool| names.iter().any(|name| which(is(name)));
-        let (from, to) = (any(&self.between, |is| is.0), any(&self.between, |is| is.1));
+    /// Returns whether this entry applies to one direction of a link. `matches_ends` returns whether a name
+    /// matches the sender, and whether it matches the receiver.
+    pub(crate) fn applies_to(&self, matches_ends: impl Fn(&str) -> (bool, bool)) -> bool {
+        let any = |names: &[String], which: fn((bool, bool)) -> bool| {
+            names.iter().any(|name| which(matches_ends(name)))
+        };
+        let (from, to) = (
+            any(&self.between, |matches_ends| matches_ends.0),
+            any(&self.between, |matches_ends| matches_ends.1),
+        );
         match &*self.between {
             [] => {
                 self.names_nodes()
-                    && (self.from.is_empty() || any(&self.from, |is| is.0))
-                    && (self.to.is_empty() || any(&self.to, |is| is.1))
+                    && (self.from.is_empty() || any(&self.from, |matches_ends| matches_ends.0))
+                    && (self.to.is_empty() || any(&self.to, |matches_ends| matches_ends.1))
             }
             [_] => from || to,
             _ => from && to,
         }
     }
 
-    /// The model of it, where `otherwise` is what is not said. A satellite's contacts, and what
-    /// light takes, stay unless it names contacts itself.
-    pub fn model(&self, otherwise: &LinkModel, start: Mono) -> LinkModel {
+    /// Builds the link model, taking unset fields from `fallback`. A satellite link keeps its light time, and
+    /// keeps its contacts unless this entry specifies others.
+    pub fn model(&self, fallback: &LinkModel, start: Mono) -> LinkModel {
         let base = match self.class {
-            None => otherwise.clone(),
+            None => fallback.clone(),
             Some(class) => LinkModel {
-                delay_at: otherwise.delay_at.clone(),
-                contacts: otherwise.contacts.clone(),
+                delay_at: fallback.delay_at.clone(),
+                contacts: fallback.contacts.clone(),
                 ..LinkModel::of(class)
             },
         };
-        let ms = |ms: Option<u64>, otherwise| ms.map_or(otherwise, Duration::from_millis);
+        let ms = |ms: Option<u64>, fallback| ms.map_or(fallback, Duration::from_millis);
         let loss = Loss {
             independent_ppm: self.loss_ppm.unwrap_or(base.loss.independent_ppm),
-            // Whoever says how much is lost means all of it.
+            // An explicit loss rate is the total loss, so it disables the inherited burst loss.
             burst: self.burst.or(base.loss.burst.filter(|_| self.loss_ppm.is_none())),
         };
         let model = LinkModel {
@@ -166,22 +176,22 @@ impl LinkLine {
     }
 }
 
-/// [`Weather`] as it is written in files.
+/// The network impairments of a [`Weather`], as written in a configuration file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
 pub struct WeatherLine {
-    /// Packets of a million that are lost.
+    /// Rate of packet loss, in parts per million.
     pub loss_ppm: u32,
-    /// Datagrams of a million that arrive twice.
+    /// Rate of datagram duplication, in parts per million.
     pub duplicate_ppm: u32,
-    /// Datagrams of a million that are overtaken.
+    /// Rate of datagram reordering, in parts per million.
     pub reorder_ppm: u32,
-    /// By what was sent so many milliseconds later at most.
+    /// Maximum extra delay of a reordered datagram, in milliseconds.
     pub reorder_ms: u64,
 }
 
 impl WeatherLine {
-    /// Whether its numbers make sense.
+    /// Checks that all values are in range.
     pub fn check(&self) -> Checked {
         let parts = [
             ("loss-ppm", self.loss_ppm),
@@ -189,9 +199,9 @@ impl WeatherLine {
             ("reorder-ppm", self.reorder_ppm),
         ];
         match parts.into_iter().find(|(_, ppm)| *ppm > MILLION) {
-            Some((field, ppm)) => Err((field, format!("{ppm} of a million"))),
+            Some((field, ppm)) => Err((field, format!("{ppm} is more than one million"))),
             None if self.reorder_ms > DELAY_MAX_MS => {
-                Err(("reorder-ms", format!("{}; at most {DELAY_MAX_MS}", self.reorder_ms)))
+                Err(("reorder-ms", format!("{} ms exceeds the maximum of {DELAY_MAX_MS}", self.reorder_ms)))
             }
             None => Ok(()),
         }

@@ -1,4 +1,4 @@
-//! All links among a number of ends, and each direction of them.
+//! The state of all emulated links, tracked separately for each direction.
 
 use crate::dice::Dice;
 use crate::lookup::Lookup;
@@ -8,134 +8,141 @@ use orbweave_model::Mono;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// Rounds of retransmission after which a message got through, so that a link that
-/// loses all delays and does not stop for ever.
-const ROUNDS_MAX: u32 = 12;
-/// A receiver acknowledges at the latest after this (RFC 9000's default).
+/// Maximum number of retransmission rounds, after which a message counts as delivered. A link with 100 % loss
+/// therefore delays a stream, but does not block it forever.
+const RETRANSMISSION_ROUNDS_MAX: u32 = 12;
+/// Maximum time before a receiver sends an acknowledgement (the default in RFC 9000).
 const ACK_DELAY: Duration = Duration::from_millis(25);
 
-/// One direction of a link that has carried something.
+/// The state of one direction of a link, created on first use.
 #[derive(Debug)]
 struct Direction {
     route: Route,
-    dice: Dice,
-    /// When the sender's side has put all bytes on the line.
+    rng: Dice,
+    /// Time at which the sender finishes transmitting all queued bytes.
     busy_until: Mono,
-    /// When the last datagram arrives: jitter comes from queues, in which nothing overtakes.
-    datagrams_until: Mono,
-    /// When the last ordered message arrives.
-    ordered_until: Mono,
+    /// Arrival time of the latest datagram. Jitter models queueing, so it never reorders datagrams.
+    last_datagram_arrival: Mono,
+    /// Arrival time of the latest ordered message.
+    last_ordered_arrival: Mono,
     epoch: u32,
-    /// Ordered messages so far, and those that have not reached the end.
-    ordered: u32,
+    /// Sequence number of the next ordered message. `in_flight` counts the ordered messages still in transit.
+    next_sequence: u32,
     in_flight: u32,
-    /// Whether a burst of losses is on.
-    bad: bool,
-    /// How many cuts hold it.
+    /// Whether the link is in a loss burst.
+    in_burst: bool,
+    /// Number of active cuts of this direction.
     cuts: u32,
-    /// Whether ordered messages are stalled: later ones must not overtake them.
-    holding: bool,
+    /// Whether any ordered message is stalled, in which case later ones must wait behind it.
+    is_stalled: bool,
 }
 
-/// All links among a number of ends.
+/// The emulated links between a set of endpoints.
 #[derive(Debug)]
 pub struct Links<P> {
-    dice: Dice,
+    rng: Dice,
     topology: Box<dyn Topology>,
     directions: Lookup<(u32, u32), Direction>,
-    /// Ordered messages that met a cut, and go on when it is mended.
+    /// Ordered messages that are blocked by a cut, and are resent when it is removed.
     stalled: BTreeMap<(u32, u32), Vec<Parcel<P>>>,
-    cut: BTreeSet<(u32, u32)>,
-    /// What goes wrong on every link, beyond what its model says.
+    cut_directions: BTreeSet<(u32, u32)>,
+    /// Impairments applied to every link, in addition to those of its model.
     pub weather: Weather,
-    /// Bytes sent, by end and class of link.
+    /// Bytes sent, by endpoint and link class.
     pub meter: Meter,
 }
 
 impl<P: Clone> Links<P> {
-    /// Links whose luck comes from this seed.
+    /// Creates links whose random choices derive from `seed`.
     pub fn new(seed: u64, topology: impl Topology + 'static) -> Self {
         Self {
-            dice: Dice::new(seed),
+            rng: Dice::new(seed),
             topology: Box::new(topology),
             directions: Lookup::default(),
             stalled: BTreeMap::new(),
-            cut: BTreeSet::new(),
+            cut_directions: BTreeSet::new(),
             weather: Weather::default(),
             meter: Meter::default(),
         }
     }
 
-    /// Follows another topology from now on. What is on its way arrives as it would have.
+    /// Switches to another topology. Messages in flight keep their arrival times.
     pub fn follow(&mut self, topology: impl Topology + 'static) {
         self.directions.change_each(|(from, to), direction| {
             direction.route = topology.route(*from, *to);
-            direction.datagrams_until = Mono(0);
+            direction.last_datagram_arrival = Mono(0);
         });
         self.topology = Box::new(topology);
     }
 
-    /// Takes a message; its luck is drawn now. `arrives` is given it with its time:
-    /// once, twice, or not at all.
-    pub fn send(&mut self, now: Mono, mut parcel: Parcel<P>, mut arrives: impl FnMut(Mono, Parcel<P>)) {
+    /// Sends a message, deciding its loss and delay immediately. Calls `on_arrival` with the arrival time and
+    /// the message: once, twice if it is duplicated, or not at all if it is lost or stalled.
+    pub fn send(&mut self, now: Mono, mut parcel: Parcel<P>, mut on_arrival: impl FnMut(Mono, Parcel<P>)) {
         let weather = self.weather;
         let (from, to) = (parcel.from, parcel.to);
-        let direction = Self::direction(&mut self.directions, &*self.topology, self.dice, from, to);
+        let direction =
+            Self::get_or_insert_direction(&mut self.directions, &*self.topology, self.rng, from, to);
         parcel.epoch = direction.epoch;
         if parcel.care == Care::Ordered {
-            parcel.place = direction.ordered;
-            direction.ordered += 1;
-            if direction.cuts > 0 || direction.holding {
-                direction.holding = true;
+            parcel.sequence = direction.next_sequence;
+            direction.next_sequence += 1;
+            if direction.cuts > 0 || direction.is_stalled {
+                direction.is_stalled = true;
                 self.stalled.entry((from, to)).or_default().push(parcel);
                 return;
             }
         }
-        let on_wire = self.meter.count(direction.route.model.class, &parcel);
-        let Some(line) = direction.enter(now, parcel.care, on_wire) else { return };
+        let on_wire = self.meter.count_message(direction.route.model.class, &parcel);
+        let Some(sent_at) = direction.enqueue(now, parcel.care, on_wire) else { return };
         match parcel.care {
             Care::Lossy => {
-                let lost = direction.loses(&weather) || !direction.route.model.is_open(now);
-                let dice = &mut direction.dice;
-                if dice.chance(direction.route.model.duplicate_ppm.saturating_add(weather.duplicate_ppm)) {
-                    let late = dice.duration((Duration::ZERO, weather.reorder_by));
-                    arrives(direction.travels(line) + late, parcel.clone());
+                let lost = direction.sample_loss(&weather) || !direction.route.model.is_open(now);
+                let rng = &mut direction.rng;
+                if rng.chance(direction.route.model.duplicate_ppm.saturating_add(weather.duplicate_ppm)) {
+                    let extra_delay = rng.duration((Duration::ZERO, weather.reorder_by));
+                    on_arrival(direction.sample_arrival(sent_at) + extra_delay, parcel.clone());
                 }
                 if lost {
                     return;
                 }
-                let at = direction.travels(line).max(direction.datagrams_until);
-                direction.datagrams_until = at;
-                let dice = &mut direction.dice;
+                let at = direction.sample_arrival(sent_at).max(direction.last_datagram_arrival);
+                direction.last_datagram_arrival = at;
+                let rng = &mut direction.rng;
                 let model = &direction.route.model;
-                let overtaken = dice.chance(model.reorder_ppm.saturating_add(weather.reorder_ppm));
-                let by = model.reorder_by.max(weather.reorder_by);
-                let late = if overtaken { dice.duration((Duration::ZERO, by)) } else { Duration::ZERO };
-                arrives(at + late, parcel);
+                let is_reordered = rng.chance(model.reorder_ppm.saturating_add(weather.reorder_ppm));
+                let reorder_delay_max = model.reorder_by.max(weather.reorder_by);
+                let extra_delay = if is_reordered {
+                    rng.duration((Duration::ZERO, reorder_delay_max))
+                } else {
+                    Duration::ZERO
+                };
+                on_arrival(at + extra_delay, parcel);
             }
             Care::Ordered => {
-                let (again, packets) = direction.retransmissions(&weather, line, parcel.bytes);
+                let (retransmission_delay, packets) =
+                    direction.retransmissions(&weather, sent_at, parcel.bytes);
                 if packets > 0 {
-                    self.meter.count_again(direction.route.model.class, from, packets);
+                    self.meter.count_retransmissions(direction.route.model.class, from, packets);
                 }
-                let leaves = direction.route.model.opens(line);
-                let at = (direction.travels(leaves) + again).max(direction.ordered_until);
-                direction.ordered_until = at;
+                let departure = direction.route.model.opens(sent_at);
+                let at = (direction.sample_arrival(departure) + retransmission_delay)
+                    .max(direction.last_ordered_arrival);
+                direction.last_ordered_arrival = at;
                 direction.in_flight += 1;
-                arrives(at, parcel);
+                on_arrival(at, parcel);
             }
         }
     }
 
-    /// A message reached the end of its link. Gives it, unless a cut or a reset of its
-    /// connection took it meanwhile. `arrives` is given what this lets go on.
+    /// Handles a message that has reached the end of its link. Returns the message, unless a cut or a
+    /// connection reset has intercepted it. Stalled messages that this releases are passed to `on_arrival`.
     pub fn arrive(
         &mut self,
         now: Mono,
         parcel: Parcel<P>,
-        arrives: impl FnMut(Mono, Parcel<P>),
+        on_arrival: impl FnMut(Mono, Parcel<P>),
     ) -> Option<Parcel<P>> {
-        if parcel.care == Care::Lossy && self.cut.is_empty() {
+        if parcel.care == Care::Lossy && self.cut_directions.is_empty() {
             return Some(parcel);
         }
         let key = (parcel.from, parcel.to);
@@ -147,56 +154,56 @@ impl<P: Clone> Links<P> {
             return None;
         }
         direction.in_flight -= 1;
-        if direction.cuts == 0 && !direction.holding {
+        if direction.cuts == 0 && !direction.is_stalled {
             return Some(parcel);
         }
-        direction.holding = true;
+        direction.is_stalled = true;
         self.stalled.entry(key).or_default().push(parcel);
-        self.release(now, key, arrives);
+        self.release_stalled(now, key, on_arrival);
         None
     }
 
-    /// Nothing passes from one end to another any more; the other way is left as it is.
-    /// As many mends undo as many cuts.
+    /// Blocks all traffic from `from` to `to`, without affecting the reverse direction. Cuts are counted, and
+    /// each needs its own [`Links::mend`].
     pub fn cut(&mut self, from: u32, to: u32) {
-        self.touch(from, to).cuts += 1;
-        self.cut.insert((from, to));
+        self.direction_mut(from, to).cuts += 1;
+        self.cut_directions.insert((from, to));
     }
 
-    /// Takes one cut away. Messages pass again when it was the last; those of streams
-    /// that still live go on.
-    pub fn mend(&mut self, now: Mono, from: u32, to: u32, arrives: impl FnMut(Mono, Parcel<P>)) {
-        let direction = self.touch(from, to);
+    /// Removes one cut. After the last cut is removed, traffic flows again and stalled stream messages are
+    /// resent.
+    pub fn mend(&mut self, now: Mono, from: u32, to: u32, on_arrival: impl FnMut(Mono, Parcel<P>)) {
+        let direction = self.direction_mut(from, to);
         direction.cuts = direction.cuts.saturating_sub(1);
         if direction.cuts == 0 {
-            self.cut.remove(&(from, to));
-            self.release(now, (from, to), arrives);
+            self.cut_directions.remove(&(from, to));
+            self.release_stalled(now, (from, to), on_arrival);
         }
     }
 
-    /// Takes every cut of every link away.
-    pub fn mend_all(&mut self, now: Mono, mut arrives: impl FnMut(Mono, Parcel<P>)) {
-        for (from, to) in std::mem::take(&mut self.cut) {
-            self.touch(from, to).cuts = 0;
-            self.release(now, (from, to), &mut arrives);
+    /// Removes all cuts from all links.
+    pub fn mend_all(&mut self, now: Mono, mut on_arrival: impl FnMut(Mono, Parcel<P>)) {
+        for (from, to) in std::mem::take(&mut self.cut_directions) {
+            self.direction_mut(from, to).cuts = 0;
+            self.release_stalled(now, (from, to), &mut on_arrival);
         }
     }
 
-    /// Lets stalled messages go on in their order, once none before them is in flight.
-    fn release(&mut self, now: Mono, key: (u32, u32), mut arrives: impl FnMut(Mono, Parcel<P>)) {
+    /// Resends stalled messages in order, once the direction has no cuts and no earlier message is in flight.
+    fn release_stalled(&mut self, now: Mono, key: (u32, u32), mut on_arrival: impl FnMut(Mono, Parcel<P>)) {
         let Some(direction) = self.directions.get_mut(&key) else { return };
         if direction.cuts > 0 || direction.in_flight > 0 {
             return;
         }
-        direction.holding = false;
+        direction.is_stalled = false;
         let mut stalled = self.stalled.remove(&key).unwrap_or_default();
-        stalled.sort_by_key(|parcel| parcel.place);
+        stalled.sort_by_key(|parcel| parcel.sequence);
         for parcel in stalled {
-            self.send(now, parcel, &mut arrives);
+            self.send(now, parcel, &mut on_arrival);
         }
     }
 
-    /// Whether messages pass in both directions, at this time.
+    /// Returns whether messages can pass in both directions at time `now`.
     pub fn passes(&self, now: Mono, a: u32, b: u32) -> bool {
         [(a, b), (b, a)].iter().all(|key| match self.directions.get(key) {
             Some(direction) => direction.cuts == 0 && direction.route.model.is_open(now),
@@ -204,128 +211,127 @@ impl<P: Clone> Links<P> {
         })
     }
 
-    /// When a contact between two ends is over that is on now; never, where links are
-    /// always there.
+    /// Returns the end of the current contact between two endpoints, or `None` if the link is closed or never
+    /// closes.
     pub fn closes(&self, now: Mono, a: u32, b: u32) -> Option<Mono> {
         self.topology.route(a, b).model.closes(now)
     }
 
-    /// Whether a direction is cut.
+    /// Returns whether the direction from `from` to `to` is cut.
     pub fn is_cut(&self, from: u32, to: u32) -> bool {
-        self.cut.contains(&(from, to))
+        self.cut_directions.contains(&(from, to))
     }
 
-    /// Whether no direction is cut.
+    /// Returns `true` if no link is cut in either direction.
     pub fn is_whole(&self) -> bool {
-        self.cut.is_empty()
+        self.cut_directions.is_empty()
     }
 
-    /// The connection between two ends is gone, and with it what its streams carried.
+    /// Resets the connection between two endpoints, discarding its undelivered stream messages.
     pub fn reset(&mut self, a: u32, b: u32) {
         for (from, to) in [(a, b), (b, a)] {
             if let Some(direction) = self.directions.get_mut(&(from, to)) {
                 direction.epoch = direction.epoch.wrapping_add(1);
-                direction.ordered_until = Mono(0);
-                (direction.in_flight, direction.holding) = (0, false);
+                direction.last_ordered_arrival = Mono(0);
+                (direction.in_flight, direction.is_stalled) = (0, false);
             }
             self.stalled.remove(&(from, to));
         }
     }
 
-    /// What a message goes and comes back in, when nothing is in its way.
+    /// Returns the mean round-trip time between two endpoints, without queueing or loss.
     pub fn round_trip(&mut self, now: Mono, a: u32, b: u32) -> Duration {
-        self.touch(a, b).usual(now) + self.touch(b, a).usual(now)
+        self.direction_mut(a, b).mean_delay(now) + self.direction_mut(b, a).mean_delay(now)
     }
 
-    /// The model that a direction follows.
+    /// Returns the link model and extra delay for the direction from `from` to `to`.
     pub fn route(&self, from: u32, to: u32) -> Route {
         self.topology.route(from, to)
     }
 
-    fn touch(&mut self, from: u32, to: u32) -> &mut Direction {
-        Self::direction(&mut self.directions, &*self.topology, self.dice, from, to)
+    fn direction_mut(&mut self, from: u32, to: u32) -> &mut Direction {
+        Self::get_or_insert_direction(&mut self.directions, &*self.topology, self.rng, from, to)
     }
 
-    fn direction<'a>(
+    fn get_or_insert_direction<'a>(
         directions: &'a mut Lookup<(u32, u32), Direction>,
         topology: &dyn Topology,
-        dice: Dice,
+        rng: Dice,
         from: u32,
         to: u32,
     ) -> &'a mut Direction {
         directions.get_or_insert_with((from, to), || Direction {
             route: topology.route(from, to),
-            dice: dice.child((u64::from(from) << 32) | u64::from(to)),
+            rng: rng.child((u64::from(from) << 32) | u64::from(to)),
             busy_until: Mono(0),
-            datagrams_until: Mono(0),
-            ordered_until: Mono(0),
+            last_datagram_arrival: Mono(0),
+            last_ordered_arrival: Mono(0),
             epoch: 0,
-            ordered: 0,
+            next_sequence: 0,
             in_flight: 0,
-            bad: false,
+            in_burst: false,
             cuts: 0,
-            holding: false,
+            is_stalled: false,
         })
     }
 }
 
 impl Direction {
-    /// When the message is on the line; nothing if the queue before it is full.
-    fn enter(&mut self, now: Mono, care: Care, bytes: u64) -> Option<Mono> {
+    /// Queues a message for transmission and returns the time at which it is fully sent. Returns `None` for a
+    /// datagram if the queue is full.
+    fn enqueue(&mut self, now: Mono, care: Care, bytes: u64) -> Option<Mono> {
         let Some(rate) = self.route.model.bits_per_s else { return Some(now) };
-        let begins = self.busy_until.max(now);
-        let waiting = u128::from(begins.since(now).as_nanos() as u64) * u128::from(rate) / 8_000_000_000;
-        if care == Care::Lossy && waiting > u128::from(self.route.model.queue_bytes) {
+        let start = self.busy_until.max(now);
+        let queued_bytes = u128::from(start.since(now).as_nanos() as u64) * u128::from(rate) / 8_000_000_000;
+        if care == Care::Lossy && queued_bytes > u128::from(self.route.model.queue_bytes) {
             return None;
         }
         let nanos = u128::from(bytes) * 8_000_000_000 / u128::from(rate.max(1));
-        self.busy_until = begins + Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX));
+        self.busy_until = start + Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX));
         Some(self.busy_until)
     }
 
-    /// When what entered the line then is at the other end.
-    fn travels(&mut self, at: Mono) -> Mono {
+    /// Returns the arrival time of a message that is sent at `at`, with random jitter.
+    fn sample_arrival(&mut self, at: Mono) -> Mono {
         let model = &self.route.model;
-        let jitter =
-            if model.jitter.is_zero() { Duration::ZERO } else { self.dice.exponential(model.jitter) };
-        at + model.delay_of(at) + self.route.extra + jitter
+        let jitter = if model.jitter.is_zero() { Duration::ZERO } else { self.rng.exponential(model.jitter) };
+        at + model.propagation_delay(at) + self.route.extra + jitter
     }
 
-    fn usual(&self, now: Mono) -> Duration {
-        self.route.model.delay_of(now) + self.route.extra + self.route.model.jitter
+    fn mean_delay(&self, now: Mono) -> Duration {
+        self.route.model.propagation_delay(now) + self.route.extra + self.route.model.jitter
     }
 
-    fn loses(&mut self, weather: &Weather) -> bool {
+    fn sample_loss(&mut self, weather: &Weather) -> bool {
         let Loss { independent_ppm, burst } = self.route.model.loss;
         let mut ppm = independent_ppm.saturating_add(weather.loss_ppm);
         if let Some(burst) = burst {
-            let turns = if self.bad { burst.leave_ppm } else { burst.enter_ppm };
-            self.bad ^= self.dice.chance(turns);
-            if self.bad {
+            let transition_ppm = if self.in_burst { burst.leave_ppm } else { burst.enter_ppm };
+            self.in_burst ^= self.rng.chance(transition_ppm);
+            if self.in_burst {
                 ppm = ppm.saturating_add(burst.loss_ppm);
             }
         }
-        self.dice.chance(ppm)
+        self.rng.chance(ppm)
     }
 
-    /// How much longer a message on a stream takes because pieces of it were lost, and how
-    /// many packets are sent again: each round of losses costs a round trip and the wait for
-    /// the acknowledgement.
+    /// Simulates packet loss for a stream message, and returns the added delay and the number of
+    /// retransmitted packets. Each round of losses costs one round trip plus the acknowledgement delay.
     fn retransmissions(&mut self, weather: &Weather, now: Mono, bytes: u32) -> (Duration, u64) {
-        let clear = self.route.model.loss == Loss::NONE && weather.loss_ppm == 0;
-        if clear {
+        let is_lossless = self.route.model.loss == Loss::NONE && weather.loss_ppm == 0;
+        if is_lossless {
             return (Duration::ZERO, 0);
         }
         let mut missing = u64::from(bytes).div_ceil(PACKET_BYTES).max(1);
-        let (mut rounds, mut again) = (0, 0);
-        while rounds < ROUNDS_MAX {
-            missing = (0..missing).filter(|_| self.loses(weather)).count() as u64;
+        let (mut rounds, mut retransmitted) = (0, 0);
+        while rounds < RETRANSMISSION_ROUNDS_MAX {
+            missing = (0..missing).filter(|_| self.sample_loss(weather)).count() as u64;
             if missing == 0 {
                 break;
             }
             rounds += 1;
-            again += missing;
+            retransmitted += missing;
         }
-        ((self.usual(now) * 2 + ACK_DELAY) * rounds, again)
+        ((self.mean_delay(now) * 2 + ACK_DELAY) * rounds, retransmitted)
     }
 }

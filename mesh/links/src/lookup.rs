@@ -1,127 +1,126 @@
-//! A hash table that can only be asked for what is known: it gives no iteration, so
-//! that its order can decide nothing.
+//! A hash map without iteration, so that its internal order cannot affect a simulation.
 
 use orbweave_model::{Hash, NodeId};
 
-/// No entry here.
+/// Marker for an empty bucket.
 const EMPTY: u32 = u32::MAX;
-/// An odd number with its bits well mixed, by which keys are spread.
-const SPREAD: u64 = 0xf135_7aea_2e62_a9c5;
+/// Odd multiplier with well-mixed bits, used to hash keys.
+const HASH_MULTIPLIER: u64 = 0xf135_7aea_2e62_a9c5;
 
-/// What can be looked up. Keys are hashes or small numbers; nobody hostile chooses them.
+/// A key of a [`Lookup`]. Keys are hashes or small numbers, and must not be chosen by an attacker.
 pub trait Key: Copy + Eq {
-    /// A number of which the high bits differ between keys.
+    /// Returns a hash whose high bits differ between keys.
     fn spread(&self) -> u64;
 }
 
 impl Key for Hash {
     fn spread(&self) -> u64 {
-        first_eight(self.as_bytes())
+        hash_prefix(self.as_bytes())
     }
 }
 
 impl Key for NodeId {
     fn spread(&self) -> u64 {
-        first_eight(self.as_bytes())
+        hash_prefix(self.as_bytes())
     }
 }
 
 impl Key for (u32, u32) {
     fn spread(&self) -> u64 {
-        let word = (u64::from(self.0) << 32 | u64::from(self.1)).wrapping_mul(SPREAD);
-        (word ^ (word >> 32)).wrapping_mul(SPREAD)
+        let word = (u64::from(self.0) << 32 | u64::from(self.1)).wrapping_mul(HASH_MULTIPLIER);
+        (word ^ (word >> 32)).wrapping_mul(HASH_MULTIPLIER)
     }
 }
 
-fn first_eight(bytes: &[u8; 32]) -> u64 {
-    let mut eight = [0; 8];
-    eight.copy_from_slice(&bytes[..8]);
-    u64::from_le_bytes(eight).wrapping_mul(SPREAD)
+fn hash_prefix(bytes: &[u8; 32]) -> u64 {
+    let mut prefix = [0; 8];
+    prefix.copy_from_slice(&bytes[..8]);
+    u64::from_le_bytes(prefix).wrapping_mul(HASH_MULTIPLIER)
 }
 
-/// Values by key, found in constant time: entries in a row, and a table of where each
-/// lies (open addressing, at most half full).
+/// A hash map with constant-time lookup. Entries are stored in a vector and indexed by an open-addressing
+/// table that is at most half full.
 #[derive(Debug, Clone)]
 pub struct Lookup<K, V> {
     entries: Vec<(K, V)>,
-    places: Vec<u32>,
+    buckets: Vec<u32>,
 }
 
 impl<K: Key, V> Lookup<K, V> {
-    /// The value of a key.
+    /// Returns a reference to the value for `key`.
     pub fn get(&self, key: &K) -> Option<&V> {
-        let place = self.place(key)?;
-        self.entries.get(self.places[place] as usize).map(|(_, value)| value)
+        let bucket = self.find_bucket(key)?;
+        self.entries.get(self.buckets[bucket] as usize).map(|(_, value)| value)
     }
 
-    /// The value of a key.
+    /// Returns a mutable reference to the value for `key`.
     pub fn get_mut(&mut self, key: &K) -> Option<&mut V> {
-        let place = self.place(key)?;
-        self.entries.get_mut(self.places[place] as usize).map(|(_, value)| value)
+        let bucket = self.find_bucket(key)?;
+        self.entries.get_mut(self.buckets[bucket] as usize).map(|(_, value)| value)
     }
 
-    /// The value of a key, made if there is none yet.
+    /// Returns the value for `key`, first inserting the result of `make` if the key is absent.
     pub fn get_or_insert_with(&mut self, key: K, make: impl FnOnce() -> V) -> &mut V {
-        if self.places.len() < (self.entries.len() + 1) * 2 {
-            self.spread_out();
+        if self.buckets.len() < (self.entries.len() + 1) * 2 {
+            self.rehash();
         }
-        let place = self.place(&key).unwrap_or_default();
-        if self.places[place] == EMPTY {
-            self.places[place] =
-                u32::try_from(self.entries.len()).expect("under four thousand million entries");
+        let bucket = self.find_bucket(&key).unwrap_or_default();
+        if self.buckets[bucket] == EMPTY {
+            self.buckets[bucket] =
+                u32::try_from(self.entries.len()).expect("the map has fewer than 2^32 entries");
             self.entries.push((key, make()));
         }
-        &mut self.entries[self.places[place] as usize].1
+        &mut self.entries[self.buckets[bucket] as usize].1
     }
 
-    /// How many keys there are.
+    /// Returns the number of entries.
     pub fn len(&self) -> usize {
         self.entries.len()
     }
 
-    /// Whether there is none.
+    /// Returns whether the map is empty.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// Keeps what satisfies a rule that looks at nothing but the entry.
+    /// Keeps only the entries for which `keep` returns `true`. `keep` must depend only on the entry.
     pub fn retain(&mut self, keep: impl Fn(&V) -> bool) {
         self.entries.retain(|(_, value)| keep(value));
-        self.spread_out();
+        self.rehash();
     }
 
-    /// Changes every entry by a rule that looks at nothing but that one.
+    /// Applies `change` to every entry. `change` must depend only on that entry.
     pub fn change_each(&mut self, mut change: impl FnMut(&K, &mut V)) {
         self.entries.iter_mut().for_each(|(key, value)| change(key, value));
     }
 
-    /// Where a key lies, or where it would.
-    fn place(&self, key: &K) -> Option<usize> {
-        let mask = self.places.len().checked_sub(1)?;
-        let mut place = (key.spread() >> 32) as usize & mask;
+    /// Returns the bucket that holds `key`, or the empty bucket where it would be inserted.
+    fn find_bucket(&self, key: &K) -> Option<usize> {
+        let mask = self.buckets.len().checked_sub(1)?;
+        let mut bucket = (key.spread() >> 32) as usize & mask;
         loop {
-            match self.places[place] {
-                EMPTY => return Some(place),
-                entry if self.entries[entry as usize].0 == *key => return Some(place),
-                _ => place = (place + 1) & mask,
+            match self.buckets[bucket] {
+                EMPTY => return Some(bucket),
+                entry if self.entries[entry as usize].0 == *key => return Some(bucket),
+                _ => bucket = (bucket + 1) & mask,
             }
         }
     }
 
-    /// Makes the table of places anew, four times as large as what is in it.
-    fn spread_out(&mut self) {
+    /// Rebuilds the index with at least four buckets per entry.
+    fn rehash(&mut self) {
         let size = ((self.entries.len() + 4) * 4).next_power_of_two();
-        self.places = vec![EMPTY; size];
+        self.buckets = vec![EMPTY; size];
         for k in 0..self.entries.len() {
-            let place = self.place(&self.entries[k].0).unwrap_or_default();
-            self.places[place] = k as u32;
+            let bucket = self.find_bucket(&self.entries[k].0).unwrap_or_default();
+            self.buckets[bucket] = k as u32;
         }
     }
 }
 
 impl<K, V> Default for Lookup<K, V> {
     fn default() -> Self {
-        Self { entries: Vec::new(), places: Vec::new() }
+        Self { entries: Vec::new(), buckets: Vec::new() }
     }
 }
 
@@ -130,7 +129,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_put_in_is_found_and_nothing_else() {
+    fn only_inserted_keys_are_found() {
         let mut lookup = Lookup::default();
         for n in 0..10_000 {
             assert_eq!(*lookup.get_or_insert_with((n, n / 7), || n), n);

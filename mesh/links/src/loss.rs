@@ -1,44 +1,45 @@
-//! Losses: each packet by itself, and in bursts.
+//! Packet loss models: independent and bursty.
 
 use serde::{Deserialize, Serialize};
 
-/// How a link loses packets.
+/// The packet loss model of a link.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Loss {
-    /// Packets of a million that are lost, each by itself.
+    /// Rate of independent packet loss, in parts per million.
     pub independent_ppm: u32,
-    /// Losses that come together.
+    /// Optional model of bursty loss.
     pub burst: Option<Burst>,
 }
 
-/// Losses in bursts (Gilbert 1960, Elliott 1963): a link is good or bad, and changes
-/// with these probabilities at each packet.
+/// A Gilbert–Elliott model of bursty loss (Gilbert 1960, Elliott 1963). The link is in a good or a bad state,
+/// and may switch state at each packet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub struct Burst {
-    /// From good to bad, of a million packets.
+    /// Probability per packet of switching from the good to the bad state, in parts per million.
     #[serde(alias = "enter_ppm")]
     pub enter_ppm: u32,
-    /// From bad to good.
+    /// Probability per packet of switching from the bad to the good state, in parts per million.
     #[serde(alias = "leave_ppm")]
     pub leave_ppm: u32,
-    /// Packets of a million that are lost while it is bad.
+    /// Loss rate in the bad state, in parts per million.
     #[serde(alias = "loss_ppm")]
     pub loss_ppm: u32,
 }
 
 impl Loss {
-    /// None.
+    /// No packet loss.
     pub const NONE: Self = Self { independent_ppm: 0, burst: None };
 
-    /// So many of a million, each by itself.
+    /// Creates a model that loses packets independently, at `ppm` parts per million.
     pub const fn independent(ppm: u32) -> Self {
         Self { independent_ppm: ppm, burst: None }
     }
 }
 
 impl Burst {
-    /// Bursts of ten packets, of which nine are lost, at one packet of a thousand.
+    /// Returns a model in which a burst starts at one packet in a thousand, lasts ten packets on average, and
+    /// loses 90 % of them.
     pub const fn short() -> Self {
         Self { enter_ppm: 1_000, leave_ppm: 100_000, loss_ppm: 900_000 }
     }

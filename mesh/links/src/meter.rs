@@ -1,68 +1,68 @@
-//! Bytes sent, as they are on the wire.
+//! Counts the bytes sent on the wire, including protocol overhead.
 //!
-//! A payload rides in QUIC over UDP over IPv4, as in production:
+//! As in production, a payload is carried in QUIC over UDP over IPv4:
 //!
-//! | bytes | what | source |
+//! | bytes | overhead | source |
 //! |---|---|---|
 //! | 20 | IPv4 header | RFC 791 |
 //! | 8 | UDP header | RFC 768 |
-//! | 1 + 8 + 2 | QUIC short header: flags, connection id, packet number | RFC 9000 §17.3.1; quinn's ids have 8 bytes |
+//! | 1 + 8 + 2 | QUIC short header: flags, connection ID, packet number | RFC 9000 §17.3.1; quinn's IDs have 8 bytes |
 //! | 16 | AEAD tag | RFC 9001 §5.3 |
 //! | 3 | DATAGRAM frame: type and length | RFC 9221 §4 |
 //! | 9 | STREAM frame: type, stream, offset, length | RFC 9000 §19.8 |
-//! | 5 | ACK frame, in a packet of its own for every second packet received | RFC 9000 §13.2.2, §19.3 |
+//! | 5 | ACK frame, sent in its own packet for every second packet received | RFC 9000 §13.2.2, §19.3 |
 
 use crate::{Care, Class, Parcel};
 
-/// QUIC packets of a long message carry this much of it.
+/// Size of the QUIC packets into which a long message is split.
 pub(crate) const PACKET_BYTES: u64 = 1_200;
-/// How many [`Class`]es there are.
+/// Number of link [`Class`]es.
 pub const CLASSES: usize = 3;
 
-/// What is on the wire beside a payload.
+/// Constants for the protocol overhead on the wire, in bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Overhead;
 
 impl Overhead {
-    /// Of every packet: IP, UDP, QUIC's header and tag.
+    /// Overhead of every packet: the IP, UDP and QUIC headers and the AEAD tag.
     pub const PACKET: u64 = 20 + 8 + 11 + 16;
-    /// Of a datagram in its packet.
+    /// Overhead of a packet that carries a datagram.
     pub const DATAGRAM: u64 = Self::PACKET + 3;
-    /// Of a piece of a stream in its packet.
+    /// Overhead of a packet that carries stream data.
     pub const STREAM: u64 = Self::PACKET + 9;
-    /// A packet that only acknowledges.
+    /// Size of a packet that carries only an acknowledgement.
     pub const ACK: u64 = Self::PACKET + 5;
-    /// A padded Initial (RFC 9000 §14.1), with IP and UDP.
+    /// Size of a padded Initial packet (RFC 9000 §14.1), including IP and UDP headers.
     pub const INITIAL: u64 = PACKET_BYTES + 28;
-    /// Initials that are sent to somebody who does not answer: one at once, and two at the
-    /// probe timeout after 1 s (RFC 9002 §6.2.4); a dial is given up before the next one.
+    /// Number of Initial packets sent to an unresponsive peer: one immediately, and two at the probe timeout
+    /// after 1 s (RFC 9002 §6.2.4). The dial times out before the next probe.
     pub const INITIALS: u64 = 3;
-    /// Of a new connection, each end: an Initial, the handshake with raw public keys, and the
-    /// exchange of certificates; an estimate, by RFC 9000 and the sizes of ours.
+    /// Bytes that each endpoint sends to open a connection: an Initial, the handshake with raw public keys,
+    /// and the certificate exchange. This is an estimate from RFC 9000 and the size of our certificates.
     pub const HANDSHAKE: u64 = Self::INITIAL + 700 + 500;
-    /// What stream data a packet of 1,200 bytes carries.
+    /// Bytes of stream data that fit in a 1,200-byte packet.
     pub const STREAM_PAYLOAD: u64 = PACKET_BYTES - (Self::STREAM - 28);
 }
 
-/// What one end sent over links of one class.
+/// The traffic that one endpoint has sent over links of one class.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Sent {
-    /// Bytes with all overhead, acknowledgements of what it received among them.
+    /// Bytes sent, including all overhead and the acknowledgements for received packets.
     pub bytes: u64,
-    /// Packets.
+    /// Number of packets sent.
     pub packets: u64,
 }
 
-/// Bytes by end and class.
+/// Traffic counters by endpoint and link class.
 #[derive(Debug, Clone, Default)]
 pub struct Meter {
-    ends: Vec<[Sent; CLASSES]>,
+    endpoints: Vec<[Sent; CLASSES]>,
 }
 
 impl Meter {
-    /// Counts a message, and half an acknowledgement a packet for its receiver; gives
-    /// the bytes that it has on the wire.
-    pub(crate) fn count<P>(&mut self, class: Class, parcel: &Parcel<P>) -> u64 {
+    /// Counts a message for its sender, and half an acknowledgement per packet for its receiver. Returns the
+    /// message's size on the wire.
+    pub(crate) fn count_message<P>(&mut self, class: Class, parcel: &Parcel<P>) -> u64 {
         let bytes = u64::from(parcel.bytes);
         let (packets, on_wire) = match parcel.care {
             Care::Lossy => (1, bytes + Overhead::DATAGRAM),
@@ -71,51 +71,51 @@ impl Meter {
                 (packets, bytes + packets * Overhead::STREAM)
             }
         };
-        let sender = self.end(parcel.from, class);
+        let sender = self.counters_mut(parcel.from, class);
         sender.bytes += on_wire;
         sender.packets += packets;
-        self.end(parcel.to, class).bytes += packets * Overhead::ACK / 2;
+        self.counters_mut(parcel.to, class).bytes += packets * Overhead::ACK / 2;
         on_wire
     }
 
-    /// Counts what a new connection takes of either end.
+    /// Counts a connection handshake for both endpoints.
     pub fn count_handshake(&mut self, class: Class, a: u32, b: u32) {
-        for end in [a, b] {
-            let sent = self.end(end, class);
+        for endpoint in [a, b] {
+            let sent = self.counters_mut(endpoint, class);
             sent.bytes += Overhead::HANDSHAKE;
             sent.packets += 4;
         }
     }
 
-    /// Counts an attempt to connect that nobody answers.
-    pub fn count_unanswered(&mut self, class: Class, end: u32) {
-        let sent = self.end(end, class);
+    /// Counts a connection attempt that gets no response.
+    pub fn count_unanswered(&mut self, class: Class, endpoint: u32) {
+        let sent = self.counters_mut(endpoint, class);
         sent.bytes += Overhead::INITIAL * Overhead::INITIALS;
         sent.packets += Overhead::INITIALS;
     }
 
-    /// Counts packets that were lost on a stream and are sent once more.
-    pub(crate) fn count_again(&mut self, class: Class, end: u32, packets: u64) {
-        let sent = self.end(end, class);
+    /// Counts retransmitted stream packets.
+    pub(crate) fn count_retransmissions(&mut self, class: Class, endpoint: u32, packets: u64) {
+        let sent = self.counters_mut(endpoint, class);
         sent.bytes += packets * (PACKET_BYTES + 28);
         sent.packets += packets;
     }
 
-    /// What an end sent over links of a class, since the beginning.
-    pub fn of(&self, end: u32, class: Class) -> Sent {
-        self.ends.get(end as usize).map_or(Sent::default(), |sent| sent[class as usize])
+    /// Returns the total traffic that an endpoint has sent over links of one class.
+    pub fn of(&self, endpoint: u32, class: Class) -> Sent {
+        self.endpoints.get(endpoint as usize).map_or(Sent::default(), |sent| sent[class as usize])
     }
 
-    /// Bytes that an end sent over links of any class, since the beginning.
-    pub fn total(&self, end: u32) -> u64 {
-        self.ends.get(end as usize).map_or(0, |sent| sent.iter().map(|sent| sent.bytes).sum())
+    /// Returns the total bytes that an endpoint has sent over links of all classes.
+    pub fn total(&self, endpoint: u32) -> u64 {
+        self.endpoints.get(endpoint as usize).map_or(0, |sent| sent.iter().map(|sent| sent.bytes).sum())
     }
 
-    fn end(&mut self, end: u32, class: Class) -> &mut Sent {
-        let end = end as usize;
-        if self.ends.len() <= end {
-            self.ends.resize(end + 1, Default::default());
+    fn counters_mut(&mut self, endpoint: u32, class: Class) -> &mut Sent {
+        let endpoint = endpoint as usize;
+        if self.endpoints.len() <= endpoint {
+            self.endpoints.resize(endpoint + 1, Default::default());
         }
-        &mut self.ends[end][class as usize]
+        &mut self.endpoints[endpoint][class as usize]
     }
 }

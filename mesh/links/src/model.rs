@@ -1,4 +1,4 @@
-//! What one direction of a link is like.
+//! Models of a link's delay, bandwidth, loss and availability.
 
 use crate::{Burst, Contacts, DelayAt, Loss};
 use orbweave_model::Mono;
@@ -6,61 +6,62 @@ use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Kinds of link that have a traffic budget each.
+/// A class of link. Each class has its own traffic budget.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Class {
-    /// One site.
+    /// A link within one site.
     Lan,
-    /// Between sites.
+    /// A link between sites.
     Wan,
-    /// To, from and between satellites.
+    /// A link to, from or between satellites.
     Orbit,
 }
 
-/// One direction of a link. Most links of a run share one of these.
+/// The behaviour of one direction of a link. Most links in a run share a model.
 #[derive(Debug, Clone)]
 pub struct LinkModel {
-    /// Whose budget its bytes count against.
+    /// Link class, which determines the traffic budget that its bytes count against.
     pub class: Class,
-    /// What a bit takes from end to end.
+    /// Fixed one-way propagation delay.
     pub delay: Duration,
-    /// Where the delay is a function of time, as between satellites: what is added.
+    /// Time-varying delay that is added to `delay`, such as the light time between satellites.
     pub delay_at: Option<Arc<dyn DelayAt>>,
-    /// The mean of an exponentially distributed delay on top, cut off at 6.9 times that.
+    /// Mean of an additional, exponentially distributed delay, which is capped at 6.9 times the mean.
     pub jitter: Duration,
-    /// Bandwidth; none means without limit.
+    /// Bandwidth in bits per second, or `None` for no limit.
     pub bits_per_s: Option<u64>,
-    /// What may wait for the line. Of datagrams the last one is dropped when it is full;
-    /// streams wait.
+    /// Capacity of the send queue. When it is full, new datagrams are dropped and stream messages wait.
     pub queue_bytes: u64,
-    /// Losses.
+    /// Packet loss model.
     pub loss: Loss,
-    /// Datagrams of a million that arrive twice.
+    /// Rate of datagram duplication, in parts per million.
     pub duplicate_ppm: u32,
-    /// Datagrams of a million that are held up, by up to `reorder_by`.
+    /// Rate of datagram reordering, in parts per million. A reordered datagram is delayed by up to
+    /// `reorder_by`.
     pub reorder_ppm: u32,
-    /// See `reorder_ppm`.
+    /// Maximum extra delay of a reordered datagram.
     pub reorder_by: Duration,
-    /// When it is open; always, if there are none.
+    /// Windows in which the link is open, or `None` if it is always open.
     pub contacts: Option<Arc<Contacts>>,
 }
 
-/// What goes wrong on all links for a while, on top of their models.
+/// Temporary network impairments that apply to all links, in addition to their models.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Weather {
-    /// Packets of a million that are lost.
+    /// Rate of packet loss, in parts per million.
     pub loss_ppm: u32,
-    /// Datagrams of a million that arrive twice.
+    /// Rate of datagram duplication, in parts per million.
     pub duplicate_ppm: u32,
-    /// Datagrams of a million that are overtaken by what was sent up to `reorder_by` later.
+    /// Rate of datagram reordering, in parts per million. A reordered datagram is delayed by up to
+    /// `reorder_by`.
     pub reorder_ppm: u32,
-    /// See `reorder_ppm`.
+    /// Maximum extra delay of a reordered datagram.
     pub reorder_by: Duration,
 }
 
 impl LinkModel {
-    /// What links of a class are usually like.
+    /// Returns the default model for a link class.
     pub fn of(class: Class) -> Self {
         match class {
             Class::Lan => Self::lan(),
@@ -69,7 +70,7 @@ impl LinkModel {
         }
     }
 
-    /// A switched gigabit network in one room.
+    /// Returns a model of a switched gigabit LAN.
     pub fn lan() -> Self {
         Self {
             class: Class::Lan,
@@ -86,7 +87,8 @@ impl LinkModel {
         }
     }
 
-    /// The open internet between two sites of one continent; say the delay where it is known.
+    /// Returns a model of the public internet between two sites on one continent. Override the delay if it is
+    /// known.
     pub fn wan() -> Self {
         Self {
             class: Class::Wan,
@@ -98,7 +100,8 @@ impl LinkModel {
         }
     }
 
-    /// A link with a satellite at one end: its delay is to come from its orbit.
+    /// Returns a model of a satellite link. It has no fixed delay, because the delay should be derived from
+    /// the orbit.
     pub fn orbit() -> Self {
         Self {
             class: Class::Orbit,
@@ -111,51 +114,52 @@ impl LinkModel {
         }
     }
 
-    /// The same with another delay.
+    /// Sets the fixed propagation delay.
     pub fn delay(self, delay: Duration) -> Self {
         Self { delay, ..self }
     }
 
-    /// The same with a delay that depends on the time.
+    /// Sets a time-varying delay, which is added to the fixed delay.
     pub fn delay_at(self, delay: impl DelayAt + 'static) -> Self {
         Self { delay_at: Some(Arc::new(delay)), ..self }
     }
 
-    /// The same with another jitter.
+    /// Sets the mean jitter.
     pub fn jitter(self, jitter: Duration) -> Self {
         Self { jitter, ..self }
     }
 
-    /// The same with another bandwidth.
+    /// Sets the bandwidth.
     pub fn bits_per_s(self, bits_per_s: u64) -> Self {
         Self { bits_per_s: Some(bits_per_s), ..self }
     }
 
-    /// The same with other losses.
+    /// Sets the packet loss model.
     pub fn loss(self, loss: Loss) -> Self {
         Self { loss, ..self }
     }
 
-    /// The same, open only at times.
+    /// Restricts the link to the given contact windows.
     pub fn contacts(self, contacts: Contacts) -> Self {
         Self { contacts: Some(Arc::new(contacts)), ..self }
     }
 
-    pub(crate) fn delay_of(&self, at: Mono) -> Duration {
+    pub(crate) fn propagation_delay(&self, at: Mono) -> Duration {
         self.delay_at.as_ref().map_or(self.delay, |table| self.delay + table.delay_at(at))
     }
 
-    /// Whether anything passes at this time.
+    /// Returns whether the link is open at time `at`.
     pub fn is_open(&self, at: Mono) -> bool {
         self.contacts.as_ref().is_none_or(|contacts| contacts.is_open(at))
     }
 
-    /// When the contact that is on now is over.
+    /// Returns the end of the current contact, or `None` if the link is closed or never closes.
     pub fn closes(&self, at: Mono) -> Option<Mono> {
         self.contacts.as_ref().and_then(|contacts| contacts.closes(at))
     }
 
-    /// When something passes next: now, if it is open. After the last contact, never.
+    /// Returns the next time at which the link is open: `at` if it is open already, or the maximum time if no
+    /// contact remains.
     pub fn opens(&self, at: Mono) -> Mono {
         self.contacts.as_ref().map_or(at, |contacts| contacts.opens(at))
     }

@@ -1,37 +1,37 @@
 //! A message in transit on a link.
 
-/// How a message travels.
+/// The delivery guarantee of a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Care {
-    /// As a datagram: it may be lost, doubled, overtaken.
+    /// Sent as a datagram, which may be lost, duplicated or reordered.
     Lossy,
-    /// On a stream: it arrives, in order, as long as the link lives. A loss costs the
-    /// time of a retransmission, and a cut stalls it.
+    /// Sent on a stream, and delivered in order as long as the connection lasts. Packet loss adds
+    /// retransmission delay, and a cut stalls delivery.
     Ordered,
 }
 
-/// A message on its way.
+/// A message in transit on an emulated link.
 #[derive(Debug, Clone)]
 pub struct Parcel<P> {
-    /// Who sent it.
+    /// Index of the sending endpoint.
     pub from: u32,
-    /// To whom.
+    /// Index of the receiving endpoint.
     pub to: u32,
-    /// How it travels.
+    /// Delivery guarantee: datagram or stream.
     pub care: Care,
-    /// Bytes of the payload.
+    /// Size of the payload, in bytes.
     pub bytes: u32,
-    /// What it carries.
+    /// The message's contents.
     pub payload: P,
     /// Which connection it belongs to; see [`Links::reset`](crate::Links::reset).
     pub(crate) epoch: u32,
-    /// Its place among the ordered ones of its direction.
-    pub(crate) place: u32,
+    /// Sequence number among the ordered messages in this direction.
+    pub(crate) sequence: u32,
 }
 
 impl<P> Parcel<P> {
     /// A message that is about to be sent.
     pub fn new(from: u32, to: u32, care: Care, bytes: u32, payload: P) -> Self {
-        Self { from, to, care, bytes, payload, epoch: 0, place: 0 }
+        Self { from, to, care, bytes, payload, epoch: 0, sequence: 0 }
     }
 }

@@ -1,51 +1,51 @@
-//! What all links of a test are like, as one file says it for every node.
+//! Link plans: the configuration of all emulated links in a test, from one file shared by all nodes.
 
 use crate::{Body, LinkLine, LinkModel, Route, SkyClock, SkyLinks, Topology, Uniform, WeatherLine, mono_of};
 use orbweave_model::{Mono, NodeId, Wall};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Contacts of satellites are computed for so long at once, by real clocks.
-const STRETCH: Duration = Duration::from_secs(60);
-/// The sky may turn so many times faster.
+/// Interval of real time for which satellite contacts are computed in advance.
+const PLANNING_INTERVAL: Duration = Duration::from_secs(60);
+/// Maximum factor by which orbit time can be accelerated.
 pub const SPEED_MAX: u32 = 1_000;
-/// Digits of an id that mean a node, at least.
+/// Minimum number of hex digits in an ID prefix that identifies a node.
 const ID_DIGITS_MIN: usize = 4;
 
-/// A node by all that it may be called.
+/// A node's ID and name, by which a plan can refer to it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Member {
-    /// Its key.
+    /// The node's ID (its public key).
     pub id: NodeId,
-    /// Its name in the mesh; empty, where nobody knows it.
+    /// The node's name in the mesh, or an empty string if it is unknown.
     pub name: String,
 }
 
 impl Member {
-    /// Whether this means it: its name, or how its id begins.
+    /// Returns whether `word` is this node's name or a prefix of its ID.
     pub fn is_called(&self, word: &str) -> bool {
         let is_id = || self.id.to_string().starts_with(&word.to_lowercase());
         !word.is_empty() && (word == self.name || (word.len() >= ID_DIGITS_MIN && is_id()))
     }
 }
 
-/// What all links of a test are like. Nodes that have the same one agree on every link. Its time is
-/// the wall clock's, counted from 1970.
+/// The configuration of all emulated links in a test. Nodes with the same plan agree on every link. Link time
+/// is wall time since 1970.
 #[derive(Debug, Clone)]
 pub struct Plan {
-    /// The luck of packets comes from it.
+    /// Seed for random packet loss and delay.
     pub seed: u64,
-    /// When times begin to count, and how fast the sky turns from then on.
+    /// Origin of the plan's relative times. Orbit time runs at `speed` from this time.
     pub start: Wall,
-    /// See `start`.
+    /// Factor by which orbit time is accelerated after `start`.
     pub speed: u32,
-    /// What goes wrong on all links, on top.
+    /// Additional impairments for all links.
     pub weather: WeatherLine,
-    /// All links of which nothing else is said.
+    /// Configuration of all links that no entry in `links` matches.
     pub default: LinkLine,
-    /// The others. Of several that are about a link the last one counts.
+    /// Overrides for specific links. If several entries match a link, the last one applies.
     pub links: Vec<LinkLine>,
-    /// Where nodes are that are satellites, or stations under them.
+    /// The nodes that are satellites or ground stations, by name.
     pub places: Vec<(String, Body)>,
 }
 
@@ -64,14 +64,16 @@ impl Default for Plan {
 }
 
 impl Plan {
-    /// What the direction from one node to another follows, or to somebody who is not known. Of a
-    /// satellite it holds until [`Plan::holds_until`].
+    /// Returns the route from `from` to `to`, or to an unknown peer if `to` is `None`. A satellite's route is
+    /// valid until [`Plan::holds_until`].
     pub fn route(&self, from: &Member, to: Option<&Member>, at: Mono) -> Route {
-        let is = |word: &str| (from.is_called(word), to.is_some_and(|to| to.is_called(word)));
-        let line = self.links.iter().rfind(|line| line.is_about(is));
-        let route = match (self.place(from), to.map(|to| self.place(to))) {
-            (None, Some(None)) | (_, None) => Route { model: Arc::new(self.usual()), extra: Duration::ZERO },
-            (a, Some(b)) => self.sky(a, b, at),
+        let matches_ends = |word: &str| (from.is_called(word), to.is_some_and(|to| to.is_called(word)));
+        let line = self.links.iter().rfind(|line| line.applies_to(matches_ends));
+        let route = match (self.place_index(from), to.map(|to| self.place_index(to))) {
+            (None, Some(None)) | (_, None) => {
+                Route { model: Arc::new(self.default_model()), extra: Duration::ZERO }
+            }
+            (a, Some(b)) => self.sky_route(a, b, at),
         };
         match line {
             Some(line) => Route { model: Arc::new(line.model(&route.model, mono_of(self.start))), ..route },
@@ -79,36 +81,37 @@ impl Plan {
         }
     }
 
-    /// What all links follow of which nothing else is said.
-    fn usual(&self) -> LinkModel {
+    /// Returns the model for links without an override.
+    fn default_model(&self) -> LinkModel {
         self.default.model(&LinkModel::lan(), mono_of(self.start))
     }
 
-    /// Until when the contacts are computed that [`Plan::route`] gives now; for ever, where there is
-    /// no satellite.
+    /// Returns the time until which the contacts that [`Plan::route`] returns at `at` are valid. Returns
+    /// `None` if the plan has no satellites, so that routes never expire.
     pub fn holds_until(&self, at: Mono) -> Option<Mono> {
         self.places
             .iter()
             .any(|(_, body)| matches!(body, Body::Satellite(_)))
-            .then(|| self.stretch(at).0 + STRETCH)
+            .then(|| self.interval_start(at).0 + PLANNING_INTERVAL)
     }
 
-    /// All names of nodes that it says something about.
+    /// Iterates over all node names that the plan refers to.
     pub fn names(&self) -> impl Iterator<Item = &str> {
-        let of_links = self.links.iter().flat_map(|line| [&line.between, &line.from, &line.to]).flatten();
-        of_links.chain(self.places.iter().map(|(name, _)| name)).map(String::as_str)
+        let link_names = self.links.iter().flat_map(|line| [&line.between, &line.from, &line.to]).flatten();
+        link_names.chain(self.places.iter().map(|(name, _)| name)).map(String::as_str)
     }
 
-    fn place(&self, of: &Member) -> Option<usize> {
-        self.places.iter().position(|(name, _)| of.is_called(name))
+    fn place_index(&self, member: &Member) -> Option<usize> {
+        self.places.iter().position(|(name, _)| member.is_called(name))
     }
 
-    /// Where the stretch began in which a time lies, by the clock of the links and by the sky's. All
-    /// nodes compute the same ones, and so find the same passes.
-    fn stretch(&self, at: Mono) -> (Mono, Wall) {
+    /// Returns the start of the planning interval that contains `at`, in link time and in orbit time. All
+    /// nodes use the same intervals, so they find the same passes.
+    fn interval_start(&self, at: Mono) -> (Mono, Wall) {
         let start = mono_of(self.start);
-        let stretch = STRETCH.as_nanos() as u64;
-        let begins = start + Duration::from_nanos(at.since(start).as_nanos() as u64 / stretch * stretch);
+        let interval_ns = PLANNING_INTERVAL.as_nanos() as u64;
+        let begins =
+            start + Duration::from_nanos(at.since(start).as_nanos() as u64 / interval_ns * interval_ns);
         (begins, self.clock().wall(begins))
     }
 
@@ -116,27 +119,27 @@ impl Plan {
         SkyClock::scaled(self.start, self.speed.min(SPEED_MAX))
     }
 
-    /// What a link follows of which an end is a satellite, or both are stations.
-    fn sky(&self, a: Option<usize>, b: Option<usize>, at: Mono) -> Route {
-        // A node that is nowhere is on land, behind all others.
+    /// Returns the route for a link on which at least one end is a satellite or a ground station.
+    fn sky_route(&self, a: Option<usize>, b: Option<usize>, at: Mono) -> Route {
+        // A node without an entry in `places` gets an index past the end, which counts as land.
         let (a, b) = (a.unwrap_or(self.places.len()), b.unwrap_or(self.places.len()));
-        let of = |(i, (_, body)): (usize, &(String, Body))| {
+        let keep_if_endpoint = |(i, (_, body)): (usize, &(String, Body))| {
             if i == a || i == b { body.clone() } else { Body::Land }
         };
-        let bodies: Vec<Body> = self.places.iter().enumerate().map(of).collect();
-        let (clock, (_, begins)) = (self.clock(), self.stretch(at));
-        let length = clock.stretched(STRETCH) * 2;
+        let bodies: Vec<Body> = self.places.iter().enumerate().map(keep_if_endpoint).collect();
+        let (clock, (_, begins)) = (self.clock(), self.interval_start(at));
+        let length = clock.stretched(PLANNING_INTERVAL) * 2;
         let pair = (a as u32, b as u32);
-        let land = || Box::new(Uniform::new(self.usual()));
+        let land = || Box::new(Uniform::new(self.default_model()));
         let grid: &[(u32, u32)] = if self.are_linked(a, b) { &[pair] } else { &[] };
         match SkyLinks::within(clock, (begins, length), bodies, grid, false, land()) {
             Ok(links) => links.route(pair.0, pair.1),
-            // `SPEED_MAX` keeps every search within its bounds.
-            Err(_) => Route { model: Arc::new(self.usual()), extra: Duration::ZERO },
+            // `SPEED_MAX` keeps every search within its limits.
+            Err(_) => Route { model: Arc::new(self.default_model()), extra: Duration::ZERO },
         }
     }
 
-    /// Satellites are linked to one another where somebody says so of both.
+    /// Returns whether two satellites have a crosslink, which is the case if one entry in `links` names both.
     fn are_linked(&self, a: usize, b: usize) -> bool {
         let (Some((a, _)), Some((b, _))) = (self.places.get(a), self.places.get(b)) else { return false };
         self.links.iter().any(|line| {

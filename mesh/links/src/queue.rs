@@ -1,60 +1,60 @@
-//! What happens next: one queue, ordered by time and then by who was put in first.
+//! An event queue, ordered by time and then by insertion order.
 
 use orbweave_model::Mono;
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
-/// Items that are due at a time each. The heap moves keys of 24 bytes only; items stay
-/// where they were put.
+/// A priority queue of items with due times. The heap holds only 24-byte keys; the items are stored
+/// separately and never move.
 #[derive(Debug)]
 pub struct Queue<T> {
     heap: BinaryHeap<Reverse<(Mono, u64, u32)>>,
     items: Vec<Option<T>>,
-    free: Vec<u32>,
-    put: u64,
+    free_slots: Vec<u32>,
+    insert_count: u64,
 }
 
 impl<T> Queue<T> {
-    /// Puts an item in.
+    /// Inserts an item that is due at time `at`.
     pub fn put(&mut self, at: Mono, item: T) {
-        let slot = match self.free.pop() {
+        let slot = match self.free_slots.pop() {
             Some(slot) => slot,
             None => {
                 self.items.push(None);
-                u32::try_from(self.items.len() - 1).expect("under four thousand million events at once")
+                u32::try_from(self.items.len() - 1).expect("fewer than 2^32 events are queued")
             }
         };
         self.items[slot as usize] = Some(item);
-        self.put += 1;
-        self.heap.push(Reverse((at, self.put, slot)));
+        self.insert_count += 1;
+        self.heap.push(Reverse((at, self.insert_count, slot)));
     }
 
-    /// When the next item is due.
+    /// Returns the time at which the next item is due.
     pub fn next_at(&self) -> Option<Mono> {
         self.heap.peek().map(|Reverse((at, ..))| *at)
     }
 
-    /// Takes the next item that is due by `now`.
+    /// Removes and returns the next item, if it is due by `now`.
     pub fn pop(&mut self, now: Mono) -> Option<(Mono, T)> {
         if self.next_at()? > now {
             return None;
         }
         let Reverse((at, _, slot)) = self.heap.pop()?;
-        self.free.push(slot);
+        self.free_slots.push(slot);
         self.items[slot as usize].take().map(|item| (at, item))
     }
 
-    /// How many items wait.
+    /// Returns the number of queued items.
     pub fn len(&self) -> usize {
         self.heap.len()
     }
 
-    /// How many waited at once, at most, so far.
+    /// Returns the peak number of items that were queued at the same time.
     pub fn capacity(&self) -> usize {
         self.items.len()
     }
 
-    /// Whether none waits.
+    /// Returns whether the queue is empty.
     pub fn is_empty(&self) -> bool {
         self.heap.is_empty()
     }
@@ -62,7 +62,7 @@ impl<T> Queue<T> {
 
 impl<T> Default for Queue<T> {
     fn default() -> Self {
-        Self { heap: BinaryHeap::new(), items: Vec::new(), free: Vec::new(), put: 0 }
+        Self { heap: BinaryHeap::new(), items: Vec::new(), free_slots: Vec::new(), insert_count: 0 }
     }
 }
 
@@ -71,7 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn items_come_in_order_of_time_and_then_as_they_were_put() {
+    fn items_are_ordered_by_time_then_insertion() {
         let mut queue = Queue::default();
         for (at, item) in [(5, 'c'), (3, 'a'), (5, 'd'), (3, 'b'), (9, 'e')] {
             queue.put(Mono(at), item);

@@ -1,5 +1,5 @@
-//! Links of satellites: open while one is above a station, or while two see each other;
-//! as long as light takes between them; and with a spike at each reallocation.
+//! Satellite links. A link is open while a satellite is above a station, or while two satellites have line of
+//! sight. Its delay is the light time, plus a latency spike at each reallocation.
 
 use crate::dice::Dice;
 use crate::{BEGIN, Contacts, DelayAt, LinkModel, Route, SkyClock, Topology};
@@ -11,39 +11,39 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The shortest pass that is not missed.
+/// Length of the shortest pass that the search is guaranteed to find.
 const SHORTEST_PASS: Duration = Duration::from_secs(15);
-/// Light in a fibre takes this many microseconds for ten kilometres, on a way that is
-/// longer than the straight one.
+/// Delay of light in fibre per 10 km of straight-line distance, in microseconds, allowing for a longer cable
+/// route.
 const FIBRE_US_10_KM: f64 = 50.0 * 1.4;
 
-/// What a host is in the sky or under it.
+/// The role of a host in a satellite network.
 #[derive(Debug, Clone)]
 pub enum Body {
-    /// Neither.
+    /// A terrestrial host that is not a ground station.
     Land,
-    /// It passes over.
+    /// A satellite.
     Satellite(Arc<Satellite>),
-    /// It is passed over.
+    /// A ground station.
     Station(Arc<GroundStation>),
 }
 
-/// Links of hosts of which some are satellites; those on land are linked as another
-/// topology says, and stations besides by how far they are from one another.
+/// A topology in which some hosts are satellites. Links between terrestrial hosts come from another topology,
+/// and links between ground stations get an extra delay for their distance.
 #[derive(Debug)]
 pub struct SkyLinks {
     bodies: Vec<Body>,
     windows: BTreeMap<(u32, u32), Arc<Contacts>>,
-    closed: Arc<LinkModel>,
-    radio: LinkModel,
+    closed_model: Arc<LinkModel>,
+    radio_model: LinkModel,
     spike: Option<Spike>,
     land: Box<dyn Topology>,
     clock: SkyClock,
 }
 
 impl SkyLinks {
-    /// Computes every contact of a run that begins at [`BEGIN`]: passes, and those of a grid of
-    /// pairs.
+    /// Computes all contacts for a run that starts at [`BEGIN`]: ground passes, and crosslinks between the
+    /// satellite pairs in `grid`.
     pub fn new(
         bodies: Vec<Body>,
         grid: &[(u32, u32)],
@@ -54,8 +54,8 @@ impl SkyLinks {
         Self::within(SkyClock::beginning(BEGIN), (BEGIN, length), bodies, grid, spike, land)
     }
 
-    /// The same by another clock, for a stretch of the sky's time: outside of it satellites are
-    /// out of reach.
+    /// Like [`SkyLinks::new`], but with a custom clock and span of orbit time. Satellites are unreachable
+    /// outside that span.
     pub fn within(
         clock: SkyClock,
         (begins, length): (Wall, Duration),
@@ -64,16 +64,17 @@ impl SkyLinks {
         spike: bool,
         land: Box<dyn Topology>,
     ) -> Result<Self, SearchError> {
-        let (mut up, mut satellites, mut down, mut stations) = (vec![], vec![], vec![], vec![]);
+        let (mut satellite_hosts, mut satellites, mut station_hosts, mut stations) =
+            (vec![], vec![], vec![], vec![]);
         for (i, body) in (0..).zip(&bodies) {
             match body {
                 Body::Land => {}
                 Body::Satellite(satellite) => {
-                    up.push(i);
+                    satellite_hosts.push(i);
                     satellites.push((**satellite).clone());
                 }
                 Body::Station(station) => {
-                    down.push(i);
+                    station_hosts.push(i);
                     stations.push((**station).clone());
                 }
             }
@@ -82,26 +83,37 @@ impl SkyLinks {
         let times = |window: Window| (clock.mono(window.begins), clock.mono(window.ends));
         let mut open: BTreeMap<(u32, u32), Vec<(Mono, Mono)>> = BTreeMap::new();
         for pass in search.passes(&satellites, &stations)? {
-            let pair = (up[pass.satellite], down[pass.station]);
+            let pair = (satellite_hosts[pass.satellite], station_hosts[pass.station]);
             open.entry(pair).or_default().push(times(pass.window));
         }
-        let at = |host: u32| up.binary_search(&host).ok();
-        let pairs: Vec<(usize, usize)> = grid.iter().filter_map(|(a, b)| Some((at(*a)?, at(*b)?))).collect();
+        let satellite_index = |host: u32| satellite_hosts.binary_search(&host).ok();
+        let pairs: Vec<(usize, usize)> =
+            grid.iter().filter_map(|(a, b)| Some((satellite_index(*a)?, satellite_index(*b)?))).collect();
         for link in search.crosslinks(&satellites, &pairs)? {
-            open.entry((up[link.first], up[link.second])).or_default().push(times(link.window));
+            open.entry((satellite_hosts[link.first], satellite_hosts[link.second]))
+                .or_default()
+                .push(times(link.window));
         }
         let windows = open.into_iter().map(|(pair, all)| (pair, Arc::new(Contacts::new(all)))).collect();
         let closed = Arc::new(LinkModel::orbit().contacts(Contacts::default()));
         let spike = spike.then(Spike::default);
-        Ok(Self { bodies, windows, closed, radio: LinkModel::orbit(), spike, land, clock })
+        Ok(Self {
+            bodies,
+            windows,
+            closed_model: closed,
+            radio_model: LinkModel::orbit(),
+            spike,
+            land,
+            clock,
+        })
     }
 
-    /// When two hosts are in contact.
+    /// Returns the contact windows between two hosts, if they have any.
     pub fn contacts(&self, a: u32, b: u32) -> Option<&Contacts> {
-        self.shared(a, b).map(|contacts| &**contacts)
+        self.shared_contacts(a, b).map(|contacts| &**contacts)
     }
 
-    fn shared(&self, a: u32, b: u32) -> Option<&Arc<Contacts>> {
+    fn shared_contacts(&self, a: u32, b: u32) -> Option<&Arc<Contacts>> {
         self.windows.get(&(a, b)).or_else(|| self.windows.get(&(b, a)))
     }
 
@@ -122,32 +134,32 @@ impl Topology for SkyLinks {
             return route;
         }
         let pair = (from.min(to), from.max(to));
-        let Some(contacts) = self.shared(from, to) else {
-            return Route { model: self.closed.clone(), extra: Duration::ZERO };
+        let Some(contacts) = self.shared_contacts(from, to) else {
+            return Route { model: self.closed_model.clone(), extra: Duration::ZERO };
         };
-        let user = matches!(a, Body::Station(_)) || matches!(b, Body::Station(_));
-        let geometry = Geometry {
+        let has_station = matches!(a, Body::Station(_)) || matches!(b, Body::Station(_));
+        let geometry = OrbitDelay {
             ends: [a.clone(), b.clone()],
-            spike: self.spike.filter(|_| user),
-            dice: Dice::new(u64::from(pair.0) << 32 | u64::from(pair.1)),
+            spike: self.spike.filter(|_| has_station),
+            rng: Dice::new(u64::from(pair.0) << 32 | u64::from(pair.1)),
             clock: self.clock,
         };
-        let mut model = self.radio.clone().delay_at(geometry);
+        let mut model = self.radio_model.clone().delay_at(geometry);
         model.contacts = Some(contacts.clone());
         Route { model: Arc::new(model), extra: Duration::ZERO }
     }
 }
 
-/// The delay between two bodies.
+/// The time-varying delay between two satellites, or a satellite and a ground station.
 #[derive(Debug)]
-struct Geometry {
+struct OrbitDelay {
     ends: [Body; 2],
     spike: Option<Spike>,
-    dice: Dice,
+    rng: Dice,
     clock: SkyClock,
 }
 
-impl DelayAt for Geometry {
+impl DelayAt for OrbitDelay {
     fn delay_at(&self, at: Mono) -> Duration {
         let wall = self.clock.wall(at);
         let moment = Moment::at(wall);
@@ -162,8 +174,8 @@ impl DelayAt for Geometry {
         let (Some(a), Some(b)) = (position(a), position(b)) else { return Duration::ZERO };
         let spike = self.spike.map_or(0, |spike| {
             let begins = allocation(wall).begins;
-            // Not each reaches the peak; how much is drawn anew for each.
-            let strength = (self.dice.child(begins.0).roll() % 1_001) as u16;
+            // Each reallocation has a random spike strength, up to the full peak.
+            let strength = (self.rng.child(begins.0).roll() % 1_001) as u16;
             spike.extra_us(Duration::from_millis(wall.0.saturating_sub(begins.0)), strength)
         });
         Duration::from_micros(delay_us((b - a).norm()) + spike)

@@ -1,4 +1,4 @@
-//! Which model each link follows: by class, by a matrix of round trips, or one by one.
+//! Topologies, which assign a model to each link: by class, from a round-trip matrix, or individually.
 
 use crate::LinkModel;
 use std::collections::BTreeMap;
@@ -6,18 +6,18 @@ use std::fmt::Debug;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// What one direction of a link follows: a model that many share, and a distance.
+/// The properties of one direction of a link: a shared model, plus an extra delay for its distance.
 #[derive(Debug, Clone)]
 pub struct Route {
-    /// The model.
+    /// The link model, which may be shared with other links.
     pub model: Arc<LinkModel>,
-    /// Delay beyond the model's.
+    /// Delay added to the model's delay.
     pub extra: Duration,
 }
 
-/// Says of each direction what it follows. Asked once for each that is used.
+/// Assigns a [`Route`] to each direction of each link. It is queried once for each direction that is used.
 pub trait Topology: Debug + Send {
-    /// The direction from one end to another.
+    /// Returns the route from endpoint `from` to endpoint `to`.
     fn route(&self, from: u32, to: u32) -> Route;
 }
 
@@ -27,12 +27,12 @@ impl Topology for Box<dyn Topology> {
     }
 }
 
-/// All links alike.
+/// A topology in which all links have the same model.
 #[derive(Debug, Clone)]
 pub struct Uniform(Arc<LinkModel>);
 
 impl Uniform {
-    /// All links follow this model.
+    /// Creates a topology that uses `model` for all links.
     pub fn new(model: LinkModel) -> Self {
         Self(Arc::new(model))
     }
@@ -44,14 +44,14 @@ impl Topology for Uniform {
     }
 }
 
-/// Ends lie in sites: one model within a site, another between two.
+/// A topology of sites, with one model for links within a site and another for links between sites.
 #[derive(Debug, Clone)]
 pub struct Sites {
-    /// The site of each end.
+    /// Site index of each endpoint.
     pub site: Vec<u32>,
-    /// Within a site.
+    /// Model for links within a site.
     pub inside: Arc<LinkModel>,
-    /// From one site to another.
+    /// Model for links between sites.
     pub between: Arc<LinkModel>,
 }
 
@@ -63,19 +63,20 @@ impl Topology for Sites {
     }
 }
 
-/// Ends lie in sites whose round trips were measured. The matrix need not be symmetric:
-/// each direction takes half of its own entry.
+/// A topology of sites with measured round-trip times. The matrix need not be symmetric: the delay of each
+/// direction is half of its own entry.
 #[derive(Debug, Clone)]
 pub struct RoundTrips {
-    /// The site of each end.
+    /// Site index of each endpoint.
     pub site: Vec<u32>,
-    /// How many sites there are.
+    /// Number of sites.
     pub sites: usize,
-    /// Round trips in microseconds, by row (from) and column (to).
+    /// Row-major matrix of round-trip times in microseconds. The row is the source and the column is the
+    /// destination.
     pub round_trip_us: Vec<u32>,
-    /// Within a site.
+    /// Model for links within a site.
     pub inside: Arc<LinkModel>,
-    /// Between sites; its delay is added to that of the matrix.
+    /// Model for links between sites. Its delay is added to the delay from the matrix.
     pub between: Arc<LinkModel>,
 }
 
@@ -91,12 +92,12 @@ impl Topology for RoundTrips {
     }
 }
 
-/// Another topology with exceptions.
+/// A topology that overrides individual links of a base topology.
 #[derive(Debug)]
 pub struct OneByOne {
-    /// What holds where nothing else is said.
+    /// Base topology, used for all links without an override.
     pub other: Box<dyn Topology>,
-    /// Directions with a model of their own.
+    /// Overrides, by source and destination endpoint.
     pub links: BTreeMap<(u32, u32), Route>,
 }
 

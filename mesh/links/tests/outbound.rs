@@ -1,4 +1,4 @@
-//! One plan for all nodes, and what each of them sends under it.
+//! Tests how a link plan affects each node's outgoing packets.
 
 use orbweave_contact::{GroundStation, Walker, WalkerKind};
 use orbweave_links::{
@@ -36,27 +36,27 @@ fn plan(links: Vec<LinkLine>) -> Plan {
     Plan { start: START, default: delay(10), links, ..Plan::default() }
 }
 
-fn know(outbound: &mut Outbound<&'static str>, name: &str) {
+fn add_peer(outbound: &mut Outbound<&'static str>, name: &str) {
     outbound.know(member(name).id, Some(name), &[address(name)], at(0));
 }
 
-/// What `a` sends under a plan, who knows `b` and `c`.
+/// Creates the emulator for node `a`, with `b` and `c` as known peers.
 fn outbound(plan: Plan) -> Outbound<&'static str> {
     let mut outbound = Outbound::new(member("a"), plan, at(0));
-    ["b", "c"].iter().for_each(|name| know(&mut outbound, name));
+    ["b", "c"].iter().for_each(|name| add_peer(&mut outbound, name));
     outbound
 }
 
-/// Milliseconds until a packet that is sent then arrives, if it does.
-fn travels(outbound: &mut Outbound<&'static str>, from_ms: u64, to: &str) -> Option<u64> {
+/// Sends a packet at `from_ms` and returns its delay in milliseconds, or `None` if it is dropped.
+fn send_and_measure(outbound: &mut Outbound<&'static str>, from_ms: u64, to: &str) -> Option<u64> {
     outbound.send(at(from_ms), address(to), BYTES, "packet");
     let due = outbound.next_due()?;
-    outbound.poll(due).expect("it is due");
+    outbound.poll(due).expect("the packet is due");
     Some(due.since(at(from_ms)).as_millis() as u64)
 }
 
 #[test]
-fn of_several_lines_about_a_link_the_last_one_counts_and_the_rest_is_usual() {
+fn the_last_matching_entry_applies_and_other_links_use_the_default() {
     let lines = vec![
         LinkLine { between: names(&["a"]), ..delay(20) },
         LinkLine { from: names(&["a"]), to: names(&["6262"]), ..delay(30) },
@@ -64,14 +64,18 @@ fn of_several_lines_about_a_link_the_last_one_counts_and_the_rest_is_usual() {
         LinkLine { between: names(&["b", "c", "d"]), ..delay(50) },
     ];
     let mut outbound = outbound(plan(lines));
-    let times = ["b", "c", "stranger"].map(|to| travels(&mut outbound, 0, to));
-    assert_eq!(times, [Some(30), Some(20), Some(20)], "b by its id, c and a stranger as all links of a");
+    let times = ["b", "c", "stranger"].map(|to| send_and_measure(&mut outbound, 0, to));
+    assert_eq!(
+        times,
+        [Some(30), Some(20), Some(20)],
+        "b matches by ID; c and the unknown peer match the entry for all links of a"
+    );
     outbound.follow(plan(Vec::new()), at(0));
-    assert_eq!(travels(&mut outbound, 0, "b"), Some(10));
+    assert_eq!(send_and_measure(&mut outbound, 0, "b"), Some(10));
 }
 
 #[test]
-fn what_is_on_its_way_arrives_although_the_link_closes_behind_it() {
+fn packets_in_flight_arrive_after_the_link_closes() {
     let mut outbound = outbound(plan(Vec::new()));
     outbound.send(at(0), address("b"), BYTES, "before");
     let closed = LinkLine { contacts: Some(Vec::new()), ..LinkLine::default() };
@@ -79,20 +83,20 @@ fn what_is_on_its_way_arrives_although_the_link_closes_behind_it() {
     outbound.send(at(2), address("b"), BYTES, "after");
     assert_eq!(outbound.poll(at(1_000)), Some("before"));
     assert_eq!(outbound.poll(at(1_000)), None);
-    assert_eq!(travels(&mut outbound, 0, "c"), Some(10), "other links are open");
+    assert_eq!(send_and_measure(&mut outbound, 0, "c"), Some(10), "other links are open");
 }
 
 #[test]
-fn contacts_count_from_the_start_and_come_again() {
+fn contacts_are_relative_to_the_start_and_repeat() {
     let contacts = Some(vec![ContactLine { from_ms: 100, to_ms: 200 }]);
     let line = LinkLine { between: names(&["b"]), contacts, every_ms: Some(1_000), ..LinkLine::default() };
     let mut outbound = outbound(plan(vec![line]));
-    let passed = [99, 100, 199, 200, 5_150].map(|ms| travels(&mut outbound, ms, "b"));
+    let passed = [99, 100, 199, 200, 5_150].map(|ms| send_and_measure(&mut outbound, ms, "b"));
     assert_eq!(passed, [None, Some(10), Some(10), None, Some(10)]);
 }
 
 #[test]
-fn a_node_holds_no_more_than_all_links_together() {
+fn bytes_in_flight_are_limited_per_node() {
     let endless = LinkLine { queue_bytes: Some(u64::MAX), bits_per_s: Some(u64::MAX), ..delay(60_000) };
     let mut outbound = outbound(Plan { default: endless, ..plan(Vec::new()) });
     let fit = BYTES_ON_THE_WAY_MAX / u64::from(BYTES);
@@ -102,16 +106,16 @@ fn a_node_holds_no_more_than_all_links_together() {
 }
 
 #[test]
-fn weather_is_on_every_link() {
-    let storm = WeatherLine { loss_ppm: 1_000_000, ..WeatherLine::default() };
-    let mut outbound = outbound(Plan { weather: storm, ..plan(Vec::new()) });
-    assert_eq!(travels(&mut outbound, 0, "b"), None);
+fn impairments_apply_to_every_link() {
+    let total_loss = WeatherLine { loss_ppm: 1_000_000, ..WeatherLine::default() };
+    let mut outbound = outbound(Plan { weather: total_loss, ..plan(Vec::new()) });
+    assert_eq!(send_and_measure(&mut outbound, 0, "b"), None);
     outbound.follow(plan(Vec::new()), at(1));
-    assert_eq!(travels(&mut outbound, 1, "b"), Some(10));
+    assert_eq!(send_and_measure(&mut outbound, 1, "b"), Some(10));
 }
 
-/// One satellite over two cities, in a sky that turns sixty times as fast.
-fn sky() -> Plan {
+/// Returns a plan with one satellite and two ground stations, with orbit time accelerated 60 times.
+fn satellite_plan() -> Plan {
     let shell = Walker {
         name: "sat".into(),
         kind: WalkerKind::Delta,
@@ -133,7 +137,7 @@ fn sky() -> Plan {
 
 #[test]
 fn both_ends_of_a_satellites_link_compute_the_same_contacts() {
-    let (plan, satellite, quito, land) = (sky(), member("sat"), member("quito"), member("land"));
+    let (plan, satellite, quito, land) = (satellite_plan(), member("sat"), member("quito"), member("land"));
     let mut open = 0;
     for second in 0..1_440 {
         let now = at(second * 1_000);
@@ -144,22 +148,25 @@ fn both_ends_of_a_satellites_link_compute_the_same_contacts() {
             up.model.delay_at.is_some(),
             up.model.contacts.as_ref().is_some_and(|c| !c.windows().is_empty())
         );
-        assert!(!plan.route(&land, Some(&satellite), now).model.is_open(now), "only stations reach it");
+        assert!(
+            !plan.route(&land, Some(&satellite), now).model.is_open(now),
+            "only ground stations can reach the satellite"
+        );
         open += u32::from(up.model.is_open(now));
     }
-    // A day of passes of a few minutes each, in seconds of which each is a minute.
+    // One day has several passes of a few minutes each, and each second here is a minute of orbit time.
     assert!((10..60).contains(&open), "{open}");
     assert!(plan.holds_until(at(0)).is_some_and(|until| until > at(0)));
 }
 
 #[test]
-fn a_satellites_links_follow_it_while_packets_pass() {
-    let plan = sky();
+fn packet_delivery_follows_a_satellites_passes() {
+    let plan = satellite_plan();
     let mut outbound = Outbound::new(member("quito"), plan.clone(), at(0));
-    know(&mut outbound, "sat");
+    add_peer(&mut outbound, "sat");
     let passed = |outbound: &mut Outbound<&'static str>, second: u64| {
-        // Some of a satellite's packets are lost in any case.
-        (0..20).filter(|i| travels(outbound, second * 1_000 + i, "sat").is_some()).count()
+        // A satellite link loses some packets even while it is open.
+        (0..20).filter(|i| send_and_measure(outbound, second * 1_000 + i, "sat").is_some()).count()
     };
     for second in (0..1_440).step_by(7) {
         let now = at(second * 1_000);
@@ -170,7 +177,7 @@ fn a_satellites_links_follow_it_while_packets_pass() {
 }
 
 #[test]
-fn a_radio_tells_when_its_contact_is_over_and_a_network_does_not() {
+fn only_satellite_links_report_loss_of_contact() {
     let line = |class, other| LinkLine {
         class: Some(class),
         between: names(&["a", other]),

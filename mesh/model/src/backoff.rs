@@ -9,20 +9,20 @@ use std::time::Duration;
 #[derive(Debug, Clone, Copy)]
 pub struct Backoff {
     /// The initial delay.
-    pub first: Duration,
+    pub initial: Duration,
     /// The maximum delay.
-    pub longest: Duration,
+    pub max: Duration,
 }
 
 impl Backoff {
     /// The initial delay, doubled once for each of `failures`.
-    pub fn after(&self, failures: u32) -> Duration {
-        self.first.saturating_mul(2_u32.saturating_pow(failures)).min(self.longest)
+    pub fn delay(&self, failures: u32) -> Duration {
+        self.initial.saturating_mul(2_u32.saturating_pow(failures)).min(self.max)
     }
 
     /// The delay that follows `previous`.
     pub fn next(&self, previous: Duration) -> Duration {
-        previous.saturating_mul(2).min(self.longest)
+        previous.saturating_mul(2).min(self.max)
     }
 }
 
@@ -30,26 +30,26 @@ impl Backoff {
 mod tests {
     use super::*;
 
-    const BACKOFF: Backoff = Backoff { first: Duration::from_secs(1), longest: Duration::from_secs(10) };
+    const BACKOFF: Backoff = Backoff { initial: Duration::from_secs(1), max: Duration::from_secs(10) };
 
     #[test]
     fn delays_double_up_to_the_limit() {
-        assert_eq!([0, 1, 3, 4, 32, u32::MAX].map(|n| BACKOFF.after(n).as_secs()), [1, 2, 8, 10, 10, 10]);
+        assert_eq!([0, 1, 3, 4, 32, u32::MAX].map(|n| BACKOFF.delay(n).as_secs()), [1, 2, 8, 10, 10, 10]);
     }
 
     #[test]
     fn doubling_the_previous_delay_equals_counting_failures() {
-        let mut delay = BACKOFF.first;
+        let mut delay = BACKOFF.initial;
         for failures in 0..40 {
-            assert_eq!(delay, BACKOFF.after(failures));
+            assert_eq!(delay, BACKOFF.delay(failures));
             delay = BACKOFF.next(delay);
         }
     }
 
     #[test]
     fn huge_delays_saturate() {
-        let unlimited = Backoff { first: Duration::MAX / 3, longest: Duration::MAX };
-        assert_eq!(unlimited.after(u32::MAX), Duration::MAX);
+        let unlimited = Backoff { initial: Duration::MAX / 3, max: Duration::MAX };
+        assert_eq!(unlimited.delay(u32::MAX), Duration::MAX);
         assert_eq!(unlimited.next(Duration::MAX), Duration::MAX);
     }
 }

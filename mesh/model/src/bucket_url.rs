@@ -1,28 +1,28 @@
-//! Where a container of objects is.
+//! URLs of S3 buckets, which store containers of objects.
 
 use crate::server::{Scheme, Server, ServerError};
 use std::str::FromStr;
 
-/// `https://HOST:PORT/BUCKET`, or `http://` without TLS: a bucket on a server that speaks S3.
+/// The URL of a bucket on an S3-compatible server: `https://HOST:PORT/BUCKET`, or `http://` without TLS.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BucketUrl {
-    /// Its server.
+    /// The S3 server.
     pub server: Server,
-    /// Its name there.
+    /// Name of the bucket.
     pub bucket: String,
 }
 
 impl BucketUrl {
-    /// The address of the server as clients sign it: without the port where that is the usual one.
+    /// Returns the server's URL in the form that clients sign, which omits a default port.
     pub fn endpoint(&self) -> String {
         let Server { scheme, port, .. } = self.server;
-        let (name, usual) = if scheme.is_tls() { ("https", 443) } else { ("http", 80) };
+        let (name, default_port) = if scheme.is_tls() { ("https", 443) } else { ("http", 80) };
         let authority = self.server.authority();
-        let host = authority.strip_suffix(&format!(":{usual}")).filter(|_| port == usual);
+        let host = authority.strip_suffix(&format!(":{default_port}")).filter(|_| port == default_port);
         format!("{name}://{}", host.unwrap_or(&authority))
     }
 
-    /// The region that the host of an Amazon bucket names, as `s3.eu-central-1.amazonaws.com` does.
+    /// Returns the region in an Amazon host name such as `s3.eu-central-1.amazonaws.com`.
     pub fn region(&self) -> Option<&str> {
         let labels: Vec<&str> = self.server.host.split('.').collect();
         match labels.as_slice() {
@@ -37,11 +37,11 @@ impl BucketUrl {
 impl FromStr for BucketUrl {
     type Err = &'static str;
 
-    /// An error does not repeat the text, which may have a password.
+    /// Parses a bucket URL. Errors do not include the input, which may contain a password.
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        const SHAPE: &str = "no address of a bucket: write https://s3.example.com/BUCKET";
+        const INVALID_URL: &str = "not a valid bucket address: write https://s3.example.com/BUCKET";
         let (server, path) = Server::of_url(text).map_err(|error| match error {
-            ServerError::Shape => SHAPE,
+            ServerError::Shape => INVALID_URL,
             ServerError::Login => {
                 "an address with a login or options, which all members could read: write the address alone, and put \
                  the login into the secret that `secret` names"
@@ -49,11 +49,11 @@ impl FromStr for BucketUrl {
         })?;
         let bucket = path.strip_suffix('/').unwrap_or(path);
         let is_http = matches!(server.scheme, Scheme::Http | Scheme::Https);
-        let fine = |b: u8| b.is_ascii_alphanumeric() || b"-_.".contains(&b);
-        // The names that S3 allows, and older ones of Amazon's.
+        let is_allowed = |b: u8| b.is_ascii_alphanumeric() || b"-_.".contains(&b);
+        // Accept the names that S3 allows, including Amazon's legacy names.
         let is_name =
-            (1..=255).contains(&bucket.len()) && bucket.bytes().all(fine) && !bucket.starts_with('.');
-        if is_http && is_name { Ok(Self { server, bucket: bucket.to_owned() }) } else { Err(SHAPE) }
+            (1..=255).contains(&bucket.len()) && bucket.bytes().all(is_allowed) && !bucket.starts_with('.');
+        if is_http && is_name { Ok(Self { server, bucket: bucket.to_owned() }) } else { Err(INVALID_URL) }
     }
 }
 
@@ -62,7 +62,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_address_names_a_server_and_a_bucket_and_has_no_login() {
+    fn a_url_has_a_server_and_a_bucket_but_no_login() {
         for (text, host, port, region) in [
             (
                 "https://s3.eu-central-1.amazonaws.com/photos",

@@ -1,4 +1,4 @@
-//! Identifiers. Each is its own type, so that one cannot be passed for another.
+//! Identifier types. Each kind of identifier is a distinct type, so that they cannot be mixed up.
 
 use crate::limit;
 use data_encoding::HEXLOWER_PERMISSIVE as HEX;
@@ -9,31 +9,32 @@ use std::cmp::Ordering;
 use std::fmt;
 use std::str::FromStr;
 
-/// Why a text is no identifier. Nothing was changed.
+/// An error from parsing an identifier.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum IdError {
-    /// Not hexadecimal, or not of the length that the id has.
+    /// The input is not hexadecimal, or has the wrong length.
     #[error("{what} must be {expected} hexadecimal digits, but {given:?} is not")]
     Hex {
         /// The kind of identifier.
         what: &'static str,
-        /// How many digits it has.
+        /// Required number of hexadecimal digits.
         expected: usize,
-        /// What was given, shortened.
+        /// The invalid input, truncated.
         given: String,
     },
-    /// Not a name in the sense of RFC 1123 labels.
+    /// The input is not a valid RFC 1123 label.
     #[error(
-        "{given:?} is no name: 1 to {max} lower-case letters, digits and '-', beginning and ending with a letter or digit",
+        "{given:?} is not a valid name: use 1 to {max} lower-case letters, digits and '-', beginning and \
+         ending with a letter or digit",
         max = limit::NAME_BYTES_MAX
     )]
     Name {
-        /// What was given, shortened.
+        /// The invalid input, truncated.
         given: String,
     },
 }
 
-fn shortened(text: &str) -> String {
+fn truncate_input(text: &str) -> String {
     text.chars().take(80).collect()
 }
 
@@ -46,20 +47,20 @@ macro_rules! bytes_id {
         pub struct $name(#[n(0)] #[cbor(with = "minicbor::bytes")] pub [u8; $len]);
 
         impl $name {
-            /// The raw bytes.
+            /// Returns the raw bytes.
             #[inline]
             pub const fn as_bytes(&self) -> &[u8; $len] {
                 &self.0
             }
 
-            /// The first ten hexadecimal digits: for people, never for comparison.
+            /// Returns the first ten hexadecimal digits. Use this only for display, never for comparison.
             pub fn short(&self) -> String {
                 HEX.encode(&self.0[..5])
             }
         }
 
-        /// In the order of the bytes. Nearly all ids differ in the first eight: maps of
-        /// hundreds of nodes are searched by comparing words.
+        /// Orders IDs by their bytes. Nearly all IDs differ in the first eight bytes, so these are compared
+        /// as one word, which speeds up maps of hundreds of nodes.
         impl Ord for $name {
             fn cmp(&self, other: &Self) -> Ordering {
                 let head = |id: &Self| id.0.first_chunk().map_or(0, |bytes| u64::from_be_bytes(*bytes));
@@ -93,7 +94,7 @@ macro_rules! bytes_id {
                     .ok()
                     .and_then(|bytes| bytes.try_into().ok())
                     .map(Self)
-                    .ok_or_else(|| IdError::Hex { what: $what, expected: 2 * $len, given: shortened(text) })
+                    .ok_or_else(|| IdError::Hex { what: $what, expected: 2 * $len, given: truncate_input(text) })
             }
         }
 
@@ -112,11 +113,11 @@ macro_rules! bytes_id {
 }
 
 bytes_id!(
-    /// A node: its Ed25519 public key, which is also its libp2p and quinn identity.
+    /// The ID of a node: its Ed25519 public key, which is also its libp2p and quinn identity.
     NodeId, 32, "a node id"
 );
 bytes_id!(
-    /// A mesh: the BLAKE3 hash of its genesis document.
+    /// The ID of a mesh: the BLAKE3 hash of its genesis document.
     MeshId, 32, "a mesh id"
 );
 bytes_id!(
@@ -124,7 +125,7 @@ bytes_id!(
     Hash, 32, "a hash"
 );
 bytes_id!(
-    /// An Ed25519 key of a principal (root, admission, publisher, operator) or of a node.
+    /// The Ed25519 public key of a principal (root, admission, publisher, operator) or of a node.
     PublicKey, 32, "a public key"
 );
 bytes_id!(
@@ -133,12 +134,12 @@ bytes_id!(
 );
 
 bytes_id!(
-    /// One attempt to write an object, drawn for it alone.
+    /// A random ID for one attempt to write an object.
     UploadId, 16, "an upload id"
 );
 
 impl Hash {
-    /// The hash of these bytes.
+    /// Returns the BLAKE3 hash of `bytes`.
     pub fn of(bytes: &[u8]) -> Self {
         Self(*blake3::hash(bytes).as_bytes())
     }
@@ -156,7 +157,7 @@ impl From<PublicKey> for NodeId {
     }
 }
 
-/// A name that people give: an RFC 1123 label.
+/// Defines a type for a user-chosen name that must be an RFC 1123 label.
 macro_rules! label_name {
     ($(#[$doc:meta])* $name:ident) => {
         $(#[$doc])*
@@ -166,7 +167,7 @@ macro_rules! label_name {
         pub struct $name(#[n(0)] String);
 
         impl $name {
-            /// The name as text.
+            /// Returns the name as a string slice.
             pub fn as_str(&self) -> &str {
                 &self.0
             }
@@ -179,7 +180,7 @@ macro_rules! label_name {
                 if is_label(text) {
                     Ok(Self(text.to_owned()))
                 } else {
-                    Err(IdError::Name { given: shortened(text) })
+                    Err(IdError::Name { given: truncate_input(text) })
                 }
             }
         }
@@ -196,7 +197,7 @@ macro_rules! label_name {
             }
         }
 
-        // Decoding validates: a peer cannot bring in a name that the manifest would refuse.
+        // Validate when decoding, so that a peer cannot introduce a name that a manifest would reject.
         impl<'b, C> Decode<'b, C> for $name {
             fn decode(d: &mut minicbor::Decoder<'b>, _: &mut C) -> Result<Self, minicbor::decode::Error> {
                 d.str()?.parse().map_err(minicbor::decode::Error::message)
@@ -227,7 +228,8 @@ label_name! {
 }
 
 label_name! {
-    /// Whose workloads these are: an RFC 1123 label. What names none is in [`Namespace::default`].
+    /// The name of a group of workloads: an RFC 1123 label. Workloads that specify none are in
+    /// [`Namespace::default`].
     Namespace
 }
 
@@ -237,7 +239,7 @@ impl Default for Namespace {
     }
 }
 
-/// One run of a component on this node: unique for the life of the node's store.
+/// The ID of one run of a component on this node. It is unique for the lifetime of the node's database.
 #[derive(
     Debug,
     Clone,

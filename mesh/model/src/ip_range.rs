@@ -4,31 +4,31 @@ use std::fmt;
 use std::net::IpAddr;
 use std::str::FromStr;
 
-/// Addresses with a common beginning: `10.0.0.0/8`, `2001:db8::/32`, or one alone.
+/// A CIDR range of IP addresses, such as `10.0.0.0/8` or `2001:db8::/32`, or a single address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct IpRange {
-    first: IpAddr,
+    network: IpAddr,
     prefix_bits: u8,
 }
 
 impl IpRange {
-    /// Whether the address lies in it.
+    /// Returns whether `address` is in the range.
     pub fn contains(&self, address: IpAddr) -> bool {
-        beginning(address.to_canonical(), self.prefix_bits) == Some(self.first)
+        network_address(address.to_canonical(), self.prefix_bits) == Some(self.network)
     }
 }
 
-/// An address of which only the first bits are left; `None` where it has fewer.
-fn beginning(address: IpAddr, bits: u8) -> Option<IpAddr> {
+/// Clears all but the first `bits` bits of an address. Returns `None` if the address has fewer bits.
+fn network_address(address: IpAddr, bits: u8) -> Option<IpAddr> {
     let bits = u32::from(bits);
     match address {
         IpAddr::V4(v4) => {
-            let rest = u32::BITS.checked_sub(bits)?;
-            Some(IpAddr::V4((v4.to_bits() & u32::MAX.checked_shl(rest).unwrap_or(0)).into()))
+            let host_bits = u32::BITS.checked_sub(bits)?;
+            Some(IpAddr::V4((v4.to_bits() & u32::MAX.checked_shl(host_bits).unwrap_or(0)).into()))
         }
         IpAddr::V6(v6) => {
-            let rest = u128::BITS.checked_sub(bits)?;
-            Some(IpAddr::V6((v6.to_bits() & u128::MAX.checked_shl(rest).unwrap_or(0)).into()))
+            let host_bits = u128::BITS.checked_sub(bits)?;
+            Some(IpAddr::V6((v6.to_bits() & u128::MAX.checked_shl(host_bits).unwrap_or(0)).into()))
         }
     }
 }
@@ -37,32 +37,35 @@ impl FromStr for IpRange {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let wrong = || {
-            let shown: String = text.chars().take(80).collect();
+        let invalid = || {
+            let truncated: String = text.chars().take(80).collect();
             format!(
-                "{shown:?} is no address or range of addresses: write 192.0.2.7, 10.0.0.0/8 or 2001:db8::/32"
+                "{truncated:?} is not an address or a range of addresses: write 192.0.2.7, 10.0.0.0/8 or \
+                 2001:db8::/32"
             )
         };
         let (address, bits) = match text.split_once('/') {
-            Some((address, bits)) => (address, Some(bits.parse::<u8>().map_err(|_| wrong())?)),
+            Some((address, bits)) => (address, Some(bits.parse::<u8>().map_err(|_| invalid())?)),
             None => (text, None),
         };
-        let address: IpAddr = address.parse().map_err(|_| wrong())?;
+        let address: IpAddr = address.parse().map_err(|_| invalid())?;
         let prefix_bits = bits.unwrap_or(if address.is_ipv4() { 32 } else { 128 });
-        let first = beginning(address, prefix_bits).ok_or_else(wrong)?;
-        if first != address {
-            // One of the two was meant, and the difference is whom the node believes.
+        let network = network_address(address, prefix_bits).ok_or_else(invalid)?;
+        if network != address {
+            // The input could mean the range or the single address. Do not guess, because the choice
+            // determines which hosts the node trusts.
             return Err(format!(
-                "{text} lies within a range: write {first}/{prefix_bits} for all of it, or {address} for one address"
+                "{text} is an address inside a range: write {network}/{prefix_bits} for the whole range, or \
+                 {address} for one address"
             ));
         }
-        Ok(Self { first, prefix_bits })
+        Ok(Self { network, prefix_bits })
     }
 }
 
 impl fmt::Display for IpRange {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}", self.first, self.prefix_bits)
+        write!(f, "{}/{}", self.network, self.prefix_bits)
     }
 }
 
@@ -75,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn a_range_holds_what_begins_as_it_does() {
+    fn a_range_contains_addresses_with_its_prefix() {
         assert!(contains("10.0.0.0/8", "10.255.0.1"));
         assert!(!contains("10.0.0.0/8", "11.0.0.1"));
         assert!(contains("192.0.2.7", "192.0.2.7") && !contains("192.0.2.7", "192.0.2.6"));
@@ -84,11 +87,14 @@ mod tests {
         );
         assert!(contains("0.0.0.0/0", "203.0.113.9") && !contains("0.0.0.0/0", "2001:db8::1"));
         assert!(contains("::/0", "2001:db8::1"));
-        assert!(contains("10.0.0.0/8", "::ffff:10.1.2.3"), "as a socket for both kinds gives it");
+        assert!(
+            contains("10.0.0.0/8", "::ffff:10.1.2.3"),
+            "an IPv4-mapped address, as a dual-stack socket reports it"
+        );
     }
 
     #[test]
-    fn a_range_is_written_as_it_is_read_and_what_is_none_is_refused() {
+    fn ranges_round_trip_and_invalid_input_is_rejected() {
         for text in ["10.0.0.0/8", "192.0.2.7/32", "::/0", "2001:db8::/32"] {
             assert_eq!(text.parse::<IpRange>().unwrap().to_string(), text);
         }
@@ -103,9 +109,15 @@ mod tests {
             "10.0.0.0/-1",
             "::1/300",
         ] {
-            assert!(text.parse::<IpRange>().unwrap_err().contains("is no address or range"), "{text:?}");
+            assert!(
+                text.parse::<IpRange>().unwrap_err().contains("is not an address or a range"),
+                "{text:?}"
+            );
         }
-        let said = "10.1.2.3/8".parse::<IpRange>().unwrap_err();
-        assert!(said.contains("10.0.0.0/8 for all of it") && said.contains("10.1.2.3 for one"), "{said}");
+        let error = "10.1.2.3/8".parse::<IpRange>().unwrap_err();
+        assert!(
+            error.contains("10.0.0.0/8 for the whole range") && error.contains("10.1.2.3 for one"),
+            "{error}"
+        );
     }
 }

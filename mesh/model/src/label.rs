@@ -1,4 +1,4 @@
-//! Labels of nodes, and selectors over them in the syntax that Kubernetes made common.
+//! Node labels, and label selectors in Kubernetes syntax.
 
 use crate::limit;
 use crate::word::Word;
@@ -9,36 +9,37 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 
-/// Why a text is no label or selector. Nothing was changed.
+/// An error from parsing a label or selector.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum LabelError {
-    /// Not `key=value`.
-    #[error("{0:?} is no label: write key=value")]
+    /// The input does not have the form `key=value`.
+    #[error("{0:?} is not a label: write key=value")]
     Shape(String),
-    /// A key or value with a character that it may not have, or too long.
+    /// A key or value is empty, is too long, or contains an invalid character.
     #[error(
-        "{0:?} cannot be a label's key or value: 1 to {max} letters, digits, '-', '_', '.', '/'",
+        "{0:?} is not a valid label key or value: use 1 to {max} letters, digits, '-', '_', '.', '/'",
         max = limit::LABEL_BYTES_MAX
     )]
     Word(String),
-    /// Not a condition.
+    /// The input is not a valid selector condition.
     #[error(
-        "{0:?} is no condition: write key, !key, key=value, key!=value, key in (a, b) or key notin (a, b)"
+        "{0:?} is not a condition: write key, !key, key=value, key!=value, key in (a, b) or key notin (a, \
+         b)"
     )]
     Condition(String),
-    /// More than the named bound.
+    /// A limit was exceeded. Contains the limit and the name of the counted items.
     #[error("more than {0} {1}")]
     TooMany(usize, &'static str),
 }
 
-fn checked(text: &str) -> Result<&str, LabelError> {
-    let fine = !text.is_empty()
+fn validate_word(text: &str) -> Result<&str, LabelError> {
+    let is_valid = !text.is_empty()
         && text.len() <= limit::LABEL_BYTES_MAX
         && text.bytes().all(|b| b.is_ascii_alphanumeric() || b"-_./".contains(&b));
-    if fine { Ok(text) } else { Err(LabelError::Word(text.chars().take(80).collect())) }
+    if is_valid { Ok(text) } else { Err(LabelError::Word(text.chars().take(80).collect())) }
 }
 
-/// One `key=value`.
+/// A `key=value` label.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Label {
     /// The key.
@@ -53,46 +54,46 @@ impl FromStr for Label {
     fn from_str(text: &str) -> Result<Self, LabelError> {
         let (key, value) =
             text.split_once('=').ok_or_else(|| LabelError::Shape(text.chars().take(80).collect()))?;
-        Ok(Self { key: checked(key)?.to_owned(), value: checked(value)?.to_owned() })
+        Ok(Self { key: validate_word(key)?.to_owned(), value: validate_word(value)?.to_owned() })
     }
 }
 
-/// The labels of a node, in order of their keys. There are few, and placers look one up for
-/// each node and condition: a list is searched faster than a tree.
+/// The labels of a node, sorted by key. They are stored in a list, which is faster to search than a tree for
+/// so few entries. Placers look up a label for every node and condition.
 #[derive(Debug, Clone, PartialEq, Eq, Default, JsonSchema)]
 #[schemars(with = "BTreeMap<String, String>")]
 pub struct Labels(Box<[(Word, Word)]>);
 
 impl Labels {
-    /// The value of a key.
+    /// Returns the value for `key`.
     pub fn get(&self, key: &str) -> Option<&str> {
         self.value(Word::new(key)).map(Word::as_str)
     }
 
-    /// The same, for who looks up many.
+    /// Like [`Labels::get`], but takes a prepared [`Word`], which is faster for repeated lookups.
     #[inline]
     pub fn value(&self, key: Word<&str>) -> Option<&Word> {
         self.0.iter().find(|(other, _)| *other == key).map(|(_, value)| value)
     }
 
-    /// Key and value of each.
+    /// Iterates over the keys and values.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
         self.0.iter().map(|(key, value)| (key.as_str(), value.as_str()))
     }
 
-    /// How many there are.
+    /// Returns the number of labels.
     pub fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// Whether there is none.
+    /// Returns whether there are no labels.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 }
 
 impl FromIterator<Label> for Labels {
-    /// Of several with one key the last counts.
+    /// Collects labels. If several have the same key, the last one wins.
     fn from_iter<I: IntoIterator<Item = Label>>(labels: I) -> Self {
         let by_key: BTreeMap<String, String> = labels.into_iter().map(|l| (l.key, l.value)).collect();
         by_key.into()
@@ -146,15 +147,16 @@ impl<'b, C> Decode<'b, C> for Labels {
             if map.len() == limit::LABELS_MAX {
                 return Err(minicbor::decode::Error::message("too many labels"));
             }
-            let key = checked(key).map_err(minicbor::decode::Error::message)?;
-            let value = checked(value).map_err(minicbor::decode::Error::message)?;
+            let key = validate_word(key).map_err(minicbor::decode::Error::message)?;
+            let value = validate_word(value).map_err(minicbor::decode::Error::message)?;
             map.insert(key.to_owned(), value.to_owned());
         }
         Ok(map.into())
     }
 }
 
-/// Conditions that all must hold: `tier=edge, zone in (north, south), !spot`.
+/// A label selector: a list of conditions that must all hold, such as
+/// `tier=edge, zone in (north, south), !spot`.
 #[derive(Debug, Clone, PartialEq, Eq, Default, JsonSchema)]
 #[schemars(with = "String")]
 pub struct Selector {
@@ -171,7 +173,7 @@ enum Term {
 
 impl Term {
     #[inline]
-    fn holds(&self, labels: &Labels) -> bool {
+    fn matches(&self, labels: &Labels) -> bool {
         let value = |key: &Word| labels.value(key.borrow());
         match self {
             Term::Exists(key) => value(key).is_some(),
@@ -183,7 +185,8 @@ impl Term {
 }
 
 impl Term {
-    /// Whether no node meets both, seen from this side.
+    /// Returns whether this term rules out `other`, so that no node can satisfy both. Callers must check both
+    /// orders.
     fn excludes(&self, other: &Term) -> bool {
         match (self, other) {
             (Term::Absent(a), Term::Exists(b) | Term::In(b, _)) => a == b,
@@ -199,18 +202,18 @@ impl Term {
 }
 
 impl Selector {
-    /// Whether every condition holds.
+    /// Returns whether `labels` satisfy every condition.
     #[inline]
     pub fn matches(&self, labels: &Labels) -> bool {
-        self.terms.iter().all(|t| t.holds(labels))
+        self.terms.iter().all(|t| t.matches(labels))
     }
 
-    /// The first condition that does not hold, as text.
+    /// Returns the first condition that `labels` do not satisfy, formatted as text.
     pub fn first_unmet(&self, labels: &Labels) -> Option<String> {
-        self.terms.iter().find(|t| !t.holds(labels)).map(ToString::to_string)
+        self.terms.iter().find(|t| !t.matches(labels)).map(ToString::to_string)
     }
 
-    /// Two conditions that no node could meet together, as text.
+    /// Returns two conditions that contradict each other, formatted as text, if there are any.
     pub fn contradiction(&self) -> Option<(String, String)> {
         let pairs =
             self.terms.iter().enumerate().flat_map(|(i, a)| self.terms[i + 1..].iter().map(move |b| (a, b)));
@@ -220,12 +223,12 @@ impl Selector {
             .map(|(a, b)| (a.to_string(), b.to_string()))
     }
 
-    /// Whether there is no condition.
+    /// Returns whether the selector has no conditions.
     pub fn is_empty(&self) -> bool {
         self.terms.is_empty()
     }
 
-    /// Adds a condition, written as in the text form.
+    /// Parses a condition and adds it to the selector.
     pub fn and(&mut self, condition: &str) -> Result<(), LabelError> {
         if self.terms.len() >= limit::SELECTOR_TERMS_MAX {
             return Err(LabelError::TooMany(limit::SELECTOR_TERMS_MAX, "conditions"));
@@ -247,7 +250,7 @@ impl FromStr for Selector {
     }
 }
 
-/// The parts between commas, those within `in (…)` not counted.
+/// Splits `text` at commas, except for those inside `in (…)`.
 fn split_outside_parentheses(text: &str) -> impl Iterator<Item = &str> {
     let mut depth = 0_i32;
     text.split(move |c| {
@@ -267,7 +270,7 @@ impl FromStr for Term {
 
     fn from_str(text: &str) -> Result<Self, LabelError> {
         let bad = || LabelError::Condition(text.chars().take(80).collect());
-        let word = |text: &str| checked(text.trim()).map(Word::from);
+        let word = |text: &str| validate_word(text.trim()).map(Word::from);
         let text = text.trim();
         if let Some(key) = text.strip_prefix('!') {
             return Ok(Term::Absent(word(key)?));
@@ -318,7 +321,7 @@ impl fmt::Display for Selector {
     }
 }
 
-// A selector travels as its text: the one form that people, manifests and the wire share.
+// A selector is encoded as text, so that users, manifests and the wire format share one syntax.
 impl<C> Encode<C> for Selector {
     fn encode<W: minicbor::encode::Write>(
         &self,

@@ -1,7 +1,7 @@
-//! The vocabulary of the mesh: ids, time, resources, labels, slots and limits.
+//! Basic types shared across the mesh: IDs, time, resources, labels, slots and limits.
 //!
-//! Nothing here performs IO, reads a clock or draws randomness. Every type that
-//! travels encodes as deterministic CBOR with integer keys ([`wire`]).
+//! This crate performs no IO, reads no clock and uses no randomness. Every type that is sent over the network
+//! is encoded as deterministic CBOR with integer keys ([`wire`]).
 //!
 //! ```
 //! use orbweave_model::{Labels, Selector};

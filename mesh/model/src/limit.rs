@@ -1,46 +1,49 @@
-//! Every bound that more than one crate relies on. A peer cannot make us pass one.
+//! Limits that more than one crate relies on. Input from a peer cannot make a node exceed them.
 
 use std::time::Duration;
 
-/// A workload's, node's or mesh's name.
+/// Maximum length of the name of a workload, node or mesh.
 pub const NAME_BYTES_MAX: usize = 63;
-/// Labels of one node.
+/// Maximum number of labels on a node.
 pub const LABELS_MAX: usize = 64;
-/// One label key or value.
+/// Maximum length of a label key or value.
 pub const LABEL_BYTES_MAX: usize = 63;
-/// Conditions of one selector.
+/// Maximum number of conditions in a selector.
 pub const SELECTOR_TERMS_MAX: usize = 32;
-/// Values of one `in (…)`.
+/// Maximum number of values in an `in (…)` condition.
 pub const SELECTOR_VALUES_MAX: usize = 32;
-/// Replicas of one workload.
+/// Maximum number of replicas of a workload.
 pub const REPLICAS_MAX: u32 = 131_072;
-/// Slot ranges of one claim.
+/// Maximum number of slot ranges in a claim.
 pub const SLOT_RANGES_MAX: usize = 1_024;
-/// A record with its envelope.
+/// Maximum size of a record, including its envelope.
 pub const RECORD_BYTES_MAX: usize = 64 * 1024;
-/// Records that a node holds.
+/// Maximum number of records that a node stores.
 pub const RECORDS_MAX: usize = 100_000;
-/// Records of one author and kind that a node holds.
+/// Maximum number of records that a node stores per author and kind.
 pub const RECORDS_PER_AUTHOR_MAX: usize = 20_000;
-/// Bytes of records of one author that a node holds.
+/// Maximum total size of the records that a node stores per author.
 pub const RECORD_BYTES_PER_AUTHOR_MAX: usize = 64 * 1024 * 1024;
-/// Members of one zone.
+/// Maximum number of members in a zone.
 pub const MEMBERS_MAX: usize = 1_024;
-/// Addresses that one node publishes.
+/// Maximum number of addresses that a node publishes.
 pub const ADDRESSES_MAX: usize = 16;
-/// A membership datagram, so that it fits a QUIC datagram on every path.
+/// Maximum size of a membership datagram, chosen to fit in a QUIC datagram on every path.
 pub const DATAGRAM_BYTES_MAX: usize = 1_100;
-/// A letter: what is longer than a datagram, and arrives whole or not at all.
+/// Maximum size of a message between nodes. Such a message may be longer than a datagram, and is delivered
+/// whole or not at all.
 pub const LETTER_BYTES_MAX: usize = 1024 * 1024;
-/// One sync frame.
+/// Maximum size of a sync frame.
 pub const SYNC_FRAME_BYTES_MAX: usize = 4 * 1024 * 1024;
-/// A component.
+/// Maximum size of a component.
 pub const COMPONENT_BYTES_MAX: u64 = 256 * 1024 * 1024;
-/// A release statement in its envelope.
+/// Maximum size of a release statement, including its envelope.
 pub const RELEASE_BYTES_MAX: usize = 16 * 1024;
-/// A request body that is held for a retry, and the largest that ingress takes.
+/// Maximum size of a request body that the ingress accepts, and that is buffered for a retry.
 pub const BODY_BYTES_MAX: usize = 16 * 1024 * 1024;
-/// How far ahead of our clock a record may be before it is held back.
+/// Maximum time by which a record's timestamp may be ahead of the local clock. Records further ahead are held
+/// back.
 pub const CLOCK_AHEAD_MAX: Duration = Duration::from_secs(30);
-/// The longest partition that a mesh plans for, unless its genesis says otherwise.
+/// Longest partition that a mesh is designed to tolerate, unless its genesis document specifies another
+/// duration.
 pub const PARTITION_DEFAULT: Duration = Duration::from_secs(7 * 24 * 3600);

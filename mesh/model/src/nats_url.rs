@@ -1,38 +1,38 @@
-//! Where a key-value store of NATS is.
+//! URLs of NATS key-value stores.
 
 use crate::server::{Scheme, Server, ServerError};
 use std::str::FromStr;
 
-/// `nats://HOST:PORT/BUCKET`, or `tls://` where the server must speak TLS: a bucket of JetStream.
+/// The URL of a JetStream bucket: `nats://HOST:PORT/BUCKET`, or `tls://` to require TLS.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NatsUrl {
-    /// Its server.
+    /// The NATS server.
     pub server: Server,
-    /// Its name there.
+    /// Name of the bucket.
     pub bucket: String,
 }
 
-/// The name of a bucket: it is part of a stream's name.
+/// Maximum length of a bucket name, which becomes part of a stream name.
 const BUCKET_BYTES_MAX: usize = 128;
 
 impl FromStr for NatsUrl {
     type Err = &'static str;
 
-    /// An error does not repeat the text, which may have a password.
+    /// Parses a NATS URL. Errors do not include the input, which may contain a password.
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        const SHAPE: &str =
-            "no address of a bucket: write nats://nats.example.com:4222/BUCKET, or tls:// for TLS";
+        const INVALID_URL: &str =
+            "not a valid bucket address: write nats://nats.example.com:4222/BUCKET, or tls:// for TLS";
         let (server, bucket) = Server::of_url(text).map_err(|error| match error {
-            ServerError::Shape => SHAPE,
+            ServerError::Shape => INVALID_URL,
             ServerError::Login => {
                 "an address with a login or options, which all members could read: write the address alone, and put \
                  the login into the secret that `secret` names"
             }
         })?;
         let is_nats = matches!(server.scheme, Scheme::Nats | Scheme::NatsTls);
-        let fine = |b: u8| b.is_ascii_alphanumeric() || b"-_".contains(&b);
-        let is_name = (1..=BUCKET_BYTES_MAX).contains(&bucket.len()) && bucket.bytes().all(fine);
-        if is_nats && is_name { Ok(Self { bucket: bucket.to_owned(), server }) } else { Err(SHAPE) }
+        let is_allowed = |b: u8| b.is_ascii_alphanumeric() || b"-_".contains(&b);
+        let is_name = (1..=BUCKET_BYTES_MAX).contains(&bucket.len()) && bucket.bytes().all(is_allowed);
+        if is_nats && is_name { Ok(Self { bucket: bucket.to_owned(), server }) } else { Err(INVALID_URL) }
     }
 }
 
@@ -41,7 +41,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_address_names_a_server_and_a_bucket_and_has_no_login() {
+    fn a_url_has_a_server_and_a_bucket_but_no_login() {
         let url: NatsUrl = "nats://Nats.internal/sessions".parse().unwrap();
         assert_eq!((&*url.server.host, url.server.port, &*url.bucket), ("nats.internal", 4222, "sessions"));
         assert!("tls://[::1]:4333/a_B-1".parse::<NatsUrl>().unwrap().server.scheme.is_tls());

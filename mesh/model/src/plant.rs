@@ -1,7 +1,7 @@
-//! Defects that are planted, so that it shows whether the simulator notices them.
+//! Injected defects ("plants"), which verify that the simulator's checks detect real bugs.
 //!
-//! Without the feature `plants`, which only the simulator has, [`on`] is always false
-//! and nothing of them is compiled.
+//! Only the simulator enables the feature `plants`. Without it, [`on`] is always false and the defects are
+//! compiled out.
 //!
 //! ```
 //! use orbweave_model::plant::{self, Plant};
@@ -9,79 +9,78 @@
 //! assert!(!plant::on(Plant::AdmissionSkipped));
 //! ```
 
-/// Whether defects can be planted into what is being built. Whatever is shipped refuses
-/// to be built so.
+/// Whether this build supports defect injection. Shipped binaries refuse to compile if it does.
 pub const SOWABLE: bool = cfg!(feature = "plants");
 
-/// One defect.
+/// A defect that the simulator can inject.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Plant {
-    /// A merge prefers the smaller reading of the clock.
+    /// A merge prefers the record with the older timestamp.
     SmallerReadingWins,
-    /// A merge lets another author's newer record supersede.
+    /// A merge lets a newer record from another author supersede the existing one.
     AnotherAuthorSupersedes,
-    /// A node that restarts forgets deletions.
+    /// A node forgets deletions when it restarts.
     DeletionForgotten,
-    /// The timer of a vacant slot acts although the slot has a holder again.
+    /// A vacant slot's timer takes effect even though the slot has a holder again.
     TimerUnguarded,
-    /// A promise is made before it is durable.
+    /// A node makes a promise before persisting it.
     PromiseBeforePersistence,
-    /// A node that lost sight of most others does not doubt itself.
+    /// A node that has lost contact with most other members does not enter self-doubt.
     SelfDoubtOff,
-    /// A candidate takes what it is offered, whatever it lacks.
+    /// A candidate accepts every offer, without checking that it meets the requirements.
     AdmissionSkipped,
-    /// The loser of a slot drains before the winner runs.
+    /// The replica that loses a slot drains before the winning replica is running.
     LoserDrainsFirst,
-    /// Both rivals for a slot drain.
+    /// Both replicas with conflicting claims on a slot drain.
     BothRivalsDrain,
-    /// One watcher's verdict is enough.
+    /// A single watcher's verdict is enough to declare a node down.
     OneVerdictSuffices,
-    /// A reconciliation drops the last range.
+    /// Reconciliation skips the last range.
     LastRangeDropped,
-    /// Records from the future are not held back.
+    /// Records with future timestamps are not held back.
     HoldBackOff,
-    /// What a reconciliation brings is not verified.
+    /// Signatures of records received through reconciliation are not verified.
     SignatureUnchecked,
-    /// A fan-out goes in the order of a hash map.
+    /// A fan-out uses the nondeterministic iteration order of a hash map.
     HashOrder,
-    /// A drained node gives up what it holds before another one runs it.
+    /// A drained node stops its replicas before another node runs them.
     DrainDropsTheLast,
-    /// A rollout does not wait for what went before to settle.
+    /// A rollout does not wait for previously updated replicas to settle.
     GateIgnored,
-    /// A rollout that was taken back begins again.
+    /// A rollout restarts after it was rolled back.
     RollbackUndone,
-    /// Of a zone that is split one part alone counts.
+    /// Only one part of a partitioned zone is counted.
     SplitZoneCountedOnce,
-    /// What the leader before allotted counts beside what its successor allots.
+    /// The previous leader's zone assignment is counted in addition to its successor's.
     AllotmentsAddedTwice,
-    /// A quota is kept by whoever offers a slot, and not by who takes it.
+    /// A quota is enforced only by the placer that offers a slot, not by the node that accepts it.
     QuotaAtPlacerOnly,
-    /// A steward that takes a job over reads what one of them has, itself.
+    /// A job coordinator that takes over a job reads only its own state, instead of a quorum's.
     TakeoverReadsOne,
-    /// A keeper of exclusive data takes what a holder of before writes.
+    /// A voter that stores exclusive data accepts writes from a previous lease holder.
     FenceUnchecked,
-    /// What one steward recorded is reported as a lot's conclusion.
+    /// A result that only one job coordinator has recorded is reported as a batch's final result.
     ReceiptFromOne,
-    /// A holder of exclusive work counts its lease from the answer, not from the request.
+    /// A holder of exclusive work measures its lease from the time of the response instead of the request.
     LeaseFromTheAnswer,
-    /// A voter that restarts forgets what it lent.
+    /// A voter forgets the leases that it granted when it restarts.
     VoterForgets,
-    /// Voters that follow others lend before these have sealed what they lent.
+    /// New voters grant leases before the previous voters have sealed their grants.
     FollowsUnsealed,
-    /// A node that is cut off goes on with what should stop.
+    /// A partitioned node keeps running workloads that should stop during a partition.
     StopAfterIgnored,
-    /// Who stands in for another never gives the slot back.
+    /// A surrogate never returns the slot to its original holder.
     SurrogateStays,
-    /// A custodian forgets a message once it is sent, and not once another one has it.
+    /// A custodian deletes a message as soon as it is sent, before the next node has persisted it.
     CustodyEndsEarly,
-    /// A read of a shared store believes the first voter that answers.
+    /// A read of a shared store trusts the first voter that responds, instead of a quorum.
     ReadFromOne,
-    /// A voter accepts what it promised to another node not to accept.
+    /// A voter accepts a proposal that it promised another node to reject.
     PromiseBroken,
 }
 
 impl Plant {
-    /// All of them.
+    /// All defects.
     pub const ALL: [Self; 31] = [
         Self::SmallerReadingWins,
         Self::AnotherAuthorSupersedes,
@@ -116,7 +115,7 @@ impl Plant {
         Self::PromiseBroken,
     ];
 
-    /// Its name, in reports.
+    /// Returns the defect's name, as shown in reports.
     pub const fn name(self) -> &'static str {
         match self {
             Self::SmallerReadingWins => "smaller-reading-wins",
@@ -159,17 +158,17 @@ impl Plant {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum HandoverDefect {
-    /// A new voter does not wait for the writes since its first copy.
+    /// A new voter does not wait for the writes made since its initial copy.
     SkipsDelta,
-    /// A new voter does not wait for the bytes of objects.
+    /// A new voter does not wait for the contents of objects.
     SkipsObjects,
 }
 
 impl HandoverDefect {
-    /// All of them.
+    /// All handover defects.
     pub const ALL: &[Self] = &[Self::SkipsDelta, Self::SkipsObjects];
 
-    /// Its name, in reports.
+    /// Returns the defect's name, as shown in reports.
     pub const fn name(self) -> &'static str {
         match self {
             Self::SkipsDelta => "handover-skips-delta",
@@ -177,7 +176,7 @@ impl HandoverDefect {
         }
     }
 
-    /// Whether this defect is injected on this thread: never.
+    /// Returns whether this defect is injected. Always false without the feature `plants`.
     #[cfg(not(feature = "plants"))]
     pub const fn is_on(self) -> bool {
         false
@@ -195,23 +194,23 @@ mod sown {
     }
 
     impl HandoverDefect {
-        /// Injects a defect into all that runs on this thread from now on, or none.
+        /// Sets the handover defect that is injected on this thread, or clears it with `None`.
         pub fn inject(defect: Option<Self>) {
             HANDOVER.set(defect);
         }
 
-        /// Whether this defect is injected on this thread.
+        /// Returns whether this defect is injected on this thread.
         pub fn is_on(self) -> bool {
             HANDOVER.get() == Some(self)
         }
     }
 
-    /// Plants a defect into all that runs on this thread from now on, or none.
+    /// Sets the defect that is injected on this thread, or clears it with `None`.
     pub fn sow(plant: Option<Plant>) {
         SOWN.set(plant);
     }
 
-    /// Whether this defect is planted on this thread.
+    /// Returns whether the defect is injected on this thread.
     pub fn on(plant: Plant) -> bool {
         SOWN.get() == Some(plant)
     }
@@ -220,7 +219,7 @@ mod sown {
 #[cfg(feature = "plants")]
 pub use sown::{on, sow};
 
-/// Whether this defect is planted: never.
+/// Returns whether the defect is injected. Always false without the feature `plants`.
 #[cfg(not(feature = "plants"))]
 pub const fn on(_: Plant) -> bool {
     false

@@ -1,18 +1,19 @@
-//! The addresses of external providers in full. They extend [`StoreUrl`], [`NatsUrl`] and [`BucketUrl`], which
-//! hold one server and no options. No error repeats the text, which may contain a password.
+//! Parses the full address syntax of external providers. These types extend [`StoreUrl`], [`NatsUrl`] and
+//! [`BucketUrl`], which hold one server and no options. Errors never include the input, which may contain a
+//! password.
 
 use crate::{BucketUrl, NatsUrl, Server, StoreUrl};
 use std::net::IpAddr;
 use std::str::FromStr;
 
-/// Servers in one address.
+/// Maximum number of servers in an address.
 const SERVERS_MAX: usize = 16;
-const SENTINEL: &str = "+sentinel";
+const SENTINEL_SUFFIX: &str = "+sentinel";
 const SENTINEL_PORT: u16 = 26_379;
-/// The longest prefix of a bucket. S3 allows 1,024 bytes for a whole key.
+/// Maximum length of a key prefix within a bucket. S3 allows 1,024 bytes for a whole key.
 const PREFIX_BYTES_MAX: usize = 512;
 
-/// `SCHEME://HOST,HOST/PATH` in parts.
+/// The parts of an address of the form `SCHEME://HOST,HOST/PATH`.
 struct HostList<'a> {
     /// `SCHEME://HOST` for each host, without `+sentinel`.
     origins: Vec<String>,
@@ -24,8 +25,8 @@ impl<'a> HostList<'a> {
     fn parse(text: &'a str) -> Result<Self, &'static str> {
         let (scheme, rest) = text.split_once("://").unwrap_or(("", text));
         let (scheme, is_sentinel) =
-            scheme.strip_suffix(SENTINEL).map_or((scheme, false), |bare| (bare, true));
-        // A login may contain commas and slashes. It stays whole, so that the error is about the login.
+            scheme.strip_suffix(SENTINEL_SUFFIX).map_or((scheme, false), |bare| (bare, true));
+        // A login may contain commas and slashes. Do not split it, so that the error reports the login.
         if rest.contains(['@', '?', '#']) {
             return Ok(Self { origins: vec![format!("{scheme}://@")], is_sentinel: false, path: "" });
         }
@@ -39,7 +40,7 @@ impl<'a> HostList<'a> {
             }
         };
         if hosts.split(',').count() > SERVERS_MAX {
-            return Err("an address with more than 16 servers: list only some of a cluster");
+            return Err("an address with more than 16 servers: list only some of the cluster's servers");
         }
         if path.starts_with('/') {
             return Err("an address that repeats its scheme: write it once, as in nats://one,two/BUCKET");
@@ -48,19 +49,19 @@ impl<'a> HostList<'a> {
     }
 }
 
-/// The servers of an address of any provider, without its path.
-pub fn servers_of(text: &str) -> Option<Vec<Server>> {
+/// Returns the servers in an address of any provider, ignoring its path.
+pub fn parse_servers(text: &str) -> Option<Vec<Server>> {
     HostList::parse(text).ok()?.origins.iter().map(|origin| origin.parse().ok()).collect()
 }
 
-/// `redis://HOST,HOST/DATABASE`, or `redis+sentinel://HOST,HOST/PRIMARY/DATABASE`.
+/// A Redis address: `redis://HOST,HOST/DATABASE`, or `redis+sentinel://HOST,HOST/PRIMARY/DATABASE`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RedisAddress {
-    /// At least one.
+    /// The servers or sentinels. Never empty.
     pub servers: Vec<Server>,
-    /// If the servers are sentinels: their name for the primary.
+    /// Name under which the sentinels monitor the primary, or `None` if the servers are not sentinels.
     pub primary: Option<String>,
-    /// The number of the database.
+    /// Database number.
     pub database: u32,
 }
 
@@ -83,10 +84,10 @@ impl FromStr for RedisAddress {
     }
 }
 
-/// `nats://HOST,HOST/BUCKET`.
+/// A NATS address: `nats://HOST,HOST/BUCKET`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NatsAddress {
-    /// At least one.
+    /// The servers. Never empty.
     pub servers: Vec<Server>,
     /// The key-value bucket.
     pub bucket: String,
@@ -98,7 +99,7 @@ impl FromStr for NatsAddress {
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let HostList { origins, is_sentinel, path } = HostList::parse(text)?;
         if is_sentinel {
-            return Err("no address of NATS: only Redis has sentinels");
+            return Err("not a valid NATS address: only Redis has sentinels");
         }
         let urls = origins.iter().map(|origin| format!("{origin}/{path}").parse::<NatsUrl>());
         let servers = urls.map(|url| Ok(url?.server)).collect::<Result<_, Self::Err>>()?;
@@ -106,17 +107,17 @@ impl FromStr for NatsAddress {
     }
 }
 
-/// `https://HOST/BUCKET/PREFIX`, or virtual-hosted: `https://BUCKET.HOST//PREFIX`. Amazon's hosts are recognised,
-/// and need only one slash.
+/// An S3 address: path-style `https://HOST/BUCKET/PREFIX`, or virtual-hosted `https://BUCKET.HOST//PREFIX`.
+/// Amazon's virtual hosts are recognised, and need only one slash before the prefix.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct S3Address {
-    /// The server, which is named with the bucket if it is virtual-hosted.
+    /// The server. In a virtual-hosted address, its host name includes the bucket.
     pub server: Server,
-    /// The URL below which the keys are, without a slash at its end.
+    /// Base URL of the bucket's keys, without a trailing slash.
     pub bucket_url: String,
-    /// Empty, or ends with a slash.
+    /// Key prefix, which is empty or ends with a slash.
     pub prefix: String,
-    /// The region, if the host names one.
+    /// The region, if the host name contains one.
     pub region: Option<String>,
 }
 
@@ -124,13 +125,13 @@ impl FromStr for S3Address {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        const SHAPE: &str =
-            "no address of a bucket: write https://s3.example.com/BUCKET, or https://BUCKET.s3.example.com";
+        const INVALID_URL: &str = "not a valid bucket address: write https://s3.example.com/BUCKET, or \
+             https://BUCKET.s3.example.com";
         let Ok((server, path)) = Server::of_url(text) else {
-            return Err(text.parse::<BucketUrl>().err().unwrap_or(SHAPE));
+            return Err(text.parse::<BucketUrl>().err().unwrap_or(INVALID_URL));
         };
         let origin = text.strip_suffix(path).unwrap_or(text).trim_end_matches('/');
-        let amazon = amazon_host(&server.host);
+        let amazon = parse_amazon_host(&server.host);
         let (bucket, prefix) = match amazon {
             Some((true, _)) => ("", path.strip_prefix('/').unwrap_or(path)),
             _ => path.split_once('/').unwrap_or((path, "")),
@@ -139,16 +140,19 @@ impl FromStr for S3Address {
             && server.host.split('.').count() > 2
             && !server.host.starts_with("s3.");
         if bucket.is_empty() && !may_name_bucket {
-            return Err(SHAPE);
+            return Err(INVALID_URL);
         }
-        // This checks the scheme too, so a virtual-hosted address needs a stand-in for the bucket.
+        // Parsing also validates the scheme, so use a placeholder bucket for a virtual-hosted address.
         let url: BucketUrl = format!("{origin}/{}", if bucket.is_empty() { "-" } else { bucket }).parse()?;
         let prefix = prefix.strip_suffix('/').unwrap_or(prefix);
         let is_segment = |segment: &str| {
             !["", ".", ".."].contains(&segment) && !segment.contains(|c: char| c.is_control() || c == '%')
         };
         if !prefix.is_empty() && (prefix.len() > PREFIX_BYTES_MAX || !prefix.split('/').all(is_segment)) {
-            return Err("no valid prefix: it has at most 512 bytes, no `%`, and no empty part, `.` or `..`");
+            return Err(
+                "not a valid prefix: it must have at most 512 bytes, no `%`, and no part that is empty, `.` \
+                 or `..`",
+            );
         }
         Ok(Self {
             bucket_url: format!("{}/{bucket}", url.endpoint()).trim_end_matches('/').to_owned(),
@@ -159,8 +163,8 @@ impl FromStr for S3Address {
     }
 }
 
-/// For one of Amazon's public hosts: whether it starts with a bucket, and its region.
-fn amazon_host(host: &str) -> Option<(bool, Option<&str>)> {
+/// Parses one of Amazon's public S3 host names. Returns whether it starts with a bucket name, and its region.
+fn parse_amazon_host(host: &str) -> Option<(bool, Option<&str>)> {
     let host = host.strip_suffix(".cn").unwrap_or(host).strip_suffix(".amazonaws.com")?;
     let labels: Vec<&str> = host.split('.').collect();
     let service = labels.iter().rposition(|label| ["s3", "s3-fips"].contains(label))?;
@@ -180,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_of_redis_lists_servers_or_sentinels() {
+    fn a_redis_address_lists_servers_or_sentinels() {
         for (text, servers, primary, database) in [
             ("redis://a/2", "a:6379", None, 2),
             ("rediss://a:1, B,[::1]", "a:1 b:6379 [::1]:6379", None, 0),
@@ -191,20 +195,20 @@ mod tests {
             assert_eq!(authorities(&address.servers), servers);
             assert_eq!((address.primary.as_deref(), address.database), (primary, database));
         }
-        for (text, why) in [
+        for (text, expected) in [
             ("redis+sentinel://a,b", "primary's name"),
-            ("redis://a,/0", "no address"),
+            ("redis://a,/0", "not a valid store address"),
             ("redis://me:bat,te/ry@a,b", "`secret`"),
             ("redis+sentinel://:battery@a/main", "`secret`"),
             (&format!("redis://{}a", "a,".repeat(SERVERS_MAX)), "more than 16"),
         ] {
             let error = text.parse::<RedisAddress>().unwrap_err();
-            assert!(error.contains(why), "{text}: {error}");
+            assert!(error.contains(expected), "{text}: {error}");
         }
     }
 
     #[test]
-    fn an_address_of_nats_lists_servers() {
+    fn a_nats_address_lists_servers() {
         let address: NatsAddress = "tls://a,b:1/orders".parse().unwrap();
         assert_eq!((authorities(&address.servers), &*address.bucket), ("a:4222 b:1".to_owned(), "orders"));
         assert!(
@@ -214,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_of_a_bucket_has_it_in_the_path_or_in_the_host() {
+    fn an_s3_address_is_path_style_or_virtual_hosted() {
         for (text, bucket_url, prefix, region) in [
             ("http://minio:9000/photos/", "http://minio:9000/photos", "", None),
             ("https://s3.example.com/photos/a b/c/", "https://s3.example.com/photos", "a b/c/", None),

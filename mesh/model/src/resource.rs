@@ -1,4 +1,4 @@
-//! What a node has and what an instance needs.
+//! Resource amounts, used for node capacities and instance requirements.
 
 use minicbor::{Decode, Encode};
 use schemars::JsonSchema;
@@ -9,21 +9,21 @@ use serde::{Deserialize, Serialize};
 #[cbor(map)]
 #[serde(rename_all = "camelCase")]
 pub struct Resources {
-    /// Thousandths of a core.
+    /// CPU, in thousandths of a core.
     #[n(0)]
     pub cpu_milli: u32,
-    /// Bytes of memory.
+    /// Memory, in bytes.
     #[n(1)]
     pub memory_bytes: u64,
-    /// Instances (slots) of any kind.
+    /// Number of instances (slots) of any kind.
     #[n(2)]
     pub instances: u32,
-    /// Thousandths of an accelerator; which kind, labels say.
+    /// Accelerator capacity, in thousandths of a device. Labels specify the kind of accelerator.
     #[cbor(n(3), with = "absent_if_zero", has_nil)]
     #[serde(default, skip_serializing_if = "is_zero")]
     pub accelerator_milli: u32,
-    /// Thousandths of a watt, on average. Of what a node has, none is no limit: it is on
-    /// mains. Of what is needed or used, none is nothing.
+    /// Average power, in milliwatts. In a node's capacity, `None` means unlimited (mains power). In a
+    /// requirement or usage, `None` means zero.
     #[n(4)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub power_milliwatt: Option<u32>,
@@ -33,7 +33,8 @@ fn is_zero(n: &u32) -> bool {
     *n == 0
 }
 
-/// A number that came later than the first version: none is zero, and is not written.
+/// CBOR codec for a number that the first protocol version lacks. Zero is omitted, and a missing field
+/// decodes as zero.
 mod absent_if_zero {
     use minicbor::encode::Write;
     use minicbor::{Decoder, Encoder};
@@ -60,7 +61,7 @@ mod absent_if_zero {
 }
 
 impl Resources {
-    /// Whether `need` fits into this much.
+    /// Returns whether these resources are enough for `need`.
     pub fn fits(&self, need: &Resources) -> bool {
         self.cpu_milli >= need.cpu_milli
             && self.memory_bytes >= need.memory_bytes
@@ -69,7 +70,7 @@ impl Resources {
             && self.power_milliwatt.unwrap_or(u32::MAX) >= need.power_milliwatt.unwrap_or(0)
     }
 
-    /// What is left after `used`; zero where it is more than there is.
+    /// Subtracts `used`, saturating at zero.
     pub fn minus(&self, used: &Resources) -> Resources {
         let drawn = used.power_milliwatt.unwrap_or(0);
         Resources {
@@ -81,14 +82,14 @@ impl Resources {
         }
     }
 
-    /// What is free once `used` is given back. Power without a limit stays without.
+    /// Returns the free resources after `used` is released. Unlimited power stays unlimited.
     pub fn regained(&self, used: &Resources) -> Resources {
         let drawn = used.power_milliwatt.unwrap_or(0);
         let power_milliwatt = self.power_milliwatt.map(|free| free.saturating_add(drawn));
         Resources { power_milliwatt, ..self.plus(used) }
     }
 
-    /// Of each the larger amount that is needed.
+    /// Returns the component-wise maximum of two requirements.
     pub fn or_more(&self, other: &Resources) -> Resources {
         Resources {
             cpu_milli: self.cpu_milli.max(other.cpu_milli),
@@ -99,7 +100,7 @@ impl Resources {
         }
     }
 
-    /// What so many need of which each needs this much, saturating.
+    /// Multiplies a requirement by `count`, saturating on overflow.
     pub fn times(&self, count: u32) -> Resources {
         Resources {
             cpu_milli: self.cpu_milli.saturating_mul(count),
@@ -110,7 +111,7 @@ impl Resources {
         }
     }
 
-    /// What is needed for both together, saturating.
+    /// Adds two requirements, saturating on overflow.
     #[inline]
     pub fn plus(&self, more: &Resources) -> Resources {
         let power = self.power_milliwatt.unwrap_or(0).saturating_add(more.power_milliwatt.unwrap_or(0));
@@ -133,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_without_a_budget_has_power_for_all_and_one_with_it_for_what_is_left() {
+    fn power_is_limited_only_on_nodes_with_a_budget() {
         let mains = Resources::default();
         assert!(mains.fits(&watts(1_000)) && watts(0).fits(&mains));
         assert!(watts(5).fits(&watts(5)) && !watts(5).fits(&watts(6)));
@@ -143,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn what_draws_no_power_adds_none_to_a_need() {
+    fn unspecified_power_counts_as_zero_in_requirements() {
         let none = Resources::default();
         assert_eq!((watts(1).plus(&watts(2)), watts(1).plus(&none)), (watts(3), watts(1)));
         assert_eq!((none.plus(&watts(1)), none.plus(&none)), (watts(1), none));

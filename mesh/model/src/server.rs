@@ -1,47 +1,47 @@
-//! Servers, as manifests and secrets name them.
+//! Server addresses, as written in manifests and secrets.
 
 use crate::uses::Destination;
 use std::str::FromStr;
 
-/// What is spoken to a server.
+/// The protocol of a server URL.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Scheme {
-    /// HTTP, as S3 does.
+    /// HTTP, used for S3.
     Http,
-    /// The same over TLS.
+    /// HTTP over TLS.
     Https,
     /// Redis or Valkey.
     Redis,
-    /// The same over TLS.
+    /// Redis or Valkey over TLS.
     Rediss,
     /// NATS.
     Nats,
-    /// The same over TLS.
+    /// NATS over TLS.
     NatsTls,
 }
 
-/// A server: `SCHEME://HOST:PORT`.
+/// A server address: `SCHEME://HOST:PORT`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Server {
-    /// What is spoken to it.
+    /// The server's protocol.
     pub scheme: Scheme,
-    /// Its host: a name, or an address without brackets.
+    /// Host name, or IP address without brackets.
     pub host: String,
-    /// Its port.
+    /// Port number.
     pub port: u16,
 }
 
-/// Why a text names no server. It does not repeat the text, which may have a password.
+/// An error from parsing a server address. It does not include the input, which may contain a password.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ServerError {
-    /// It has something else than a known scheme, a host and a port.
+    /// The address does not consist of a known scheme, a host and an optional port.
     Shape,
-    /// It has a login or options, which all members could read.
+    /// The address contains a login or options, which all members could read.
     Login,
 }
 
 impl Scheme {
-    fn of(text: &str) -> Option<Self> {
+    fn from_name(text: &str) -> Option<Self> {
         Some(match text {
             "http" => Self::Http,
             "https" => Self::Https,
@@ -53,13 +53,13 @@ impl Scheme {
         })
     }
 
-    /// Whether it is spoken over TLS.
+    /// Returns whether the protocol uses TLS.
     pub fn is_tls(self) -> bool {
         matches!(self, Self::Https | Self::Rediss | Self::NatsTls)
     }
 
-    /// The port where none is written.
-    fn port(self) -> u16 {
+    /// Returns the protocol's default port.
+    fn default_port(self) -> u16 {
         match self {
             Self::Http => 80,
             Self::Https => 443,
@@ -70,10 +70,10 @@ impl Scheme {
 }
 
 impl Server {
-    /// The server of a URL, and the URL's path without the first `/`.
+    /// Parses a URL into its server and its path, without the leading `/`.
     pub fn of_url(url: &str) -> Result<(Self, &str), ServerError> {
         let (scheme, rest) = url.split_once("://").ok_or(ServerError::Shape)?;
-        let scheme = Scheme::of(scheme).ok_or(ServerError::Shape)?;
+        let scheme = Scheme::from_name(scheme).ok_or(ServerError::Shape)?;
         let (authority, path) = rest.split_once('/').unwrap_or((rest, ""));
         if authority.contains('@') || rest.contains(['?', '#']) {
             return Err(ServerError::Login);
@@ -84,17 +84,17 @@ impl Server {
         if host.contains('*') {
             return Err(ServerError::Shape);
         }
-        let port = destination.port().unwrap_or_else(|| scheme.port());
+        let port = destination.port().unwrap_or_else(|| scheme.default_port());
         Ok((Self { scheme, host: host.to_ascii_lowercase(), port }, path))
     }
 
-    /// `HOST:PORT`, with brackets where an address needs them.
+    /// Returns `HOST:PORT`, with brackets around an IPv6 address.
     pub fn authority(&self) -> String {
         let Self { host, port, .. } = self;
         if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
     }
 
-    /// The server alone, as a manifest names hosts.
+    /// Returns the host and port as a [`Destination`], the form in which manifests list hosts.
     pub fn destination(&self) -> Option<Destination> {
         self.authority().parse().ok()
     }

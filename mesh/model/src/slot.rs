@@ -1,12 +1,12 @@
-//! Slots: the numbered places of a workload's replicas, kept as ranges so that
-//! a claim of thousands stays small.
+//! Sets of slots, the numbered positions of a workload's replicas. They are stored as ranges, so that a claim
+//! on thousands of slots stays small.
 
 use crate::limit;
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 
-/// The slots `start..end`; never empty when it came through [`Slots`].
+/// The range of slots `start..end`. A range obtained from [`Slots`] is never empty.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Encode, Decode, Serialize, Deserialize)]
 #[cbor(array)]
 pub struct SlotRange {
@@ -19,22 +19,22 @@ pub struct SlotRange {
 }
 
 impl SlotRange {
-    /// How many slots there are.
+    /// Returns the number of slots in the range.
     pub fn len(&self) -> u32 {
         self.end.saturating_sub(self.start)
     }
 
-    /// Whether there is none.
+    /// Returns whether the range is empty.
     pub fn is_empty(&self) -> bool {
         self.start >= self.end
     }
 
-    /// Whether the slot is among them.
+    /// Returns whether the range contains `slot`.
     pub fn contains(&self, slot: u32) -> bool {
         (self.start..self.end).contains(&slot)
     }
 
-    /// Its parts in each lot of so many slots; the first lot begins with slot 0.
+    /// Splits the range at every multiple of `size`, yielding its overlap with each batch of `size` slots.
     pub fn lots(self, size: u32) -> impl Iterator<Item = SlotRange> {
         let mut start = self.start;
         std::iter::from_fn(move || {
@@ -46,30 +46,30 @@ impl SlotRange {
     }
 }
 
-/// Splits the slots `0..slots` wherever a holder of some of them begins or ends, and gives
-/// what `say` makes of the holders of each piece, in no order. Neighbours of which it makes
-/// the same are one piece. Takes as long as there are ranges, however long they are.
+/// Partitions the slots `0..slots` into ranges with the same holders, and maps each range to the result of
+/// `summarize`. `summarize` receives the holders in arbitrary order. Adjacent ranges with equal results are
+/// merged. The run time depends on the number of ranges, not on their length.
 pub fn pieces<H, T: PartialEq>(
     slots: u32,
     held: impl IntoIterator<Item = (SlotRange, H)>,
-    mut say: impl FnMut(&[H]) -> T,
+    mut summarize: impl FnMut(&[H]) -> T,
 ) -> Vec<(SlotRange, T)> {
-    let mut coming: Vec<(SlotRange, H)> = held.into_iter().filter(|(range, _)| !range.is_empty()).collect();
-    coming.sort_unstable_by_key(|(range, _)| Reverse(range.start));
+    let mut upcoming: Vec<(SlotRange, H)> = held.into_iter().filter(|(range, _)| !range.is_empty()).collect();
+    upcoming.sort_unstable_by_key(|(range, _)| Reverse(range.start));
     let (mut ends, mut holders): (Vec<u32>, Vec<H>) = (Vec::new(), Vec::new());
     let mut pieces: Vec<(SlotRange, T)> = Vec::new();
     let mut start = 0;
     while start < slots {
-        while let Some((range, holder)) = coming.pop_if(|(range, _)| range.start <= start) {
+        while let Some((range, holder)) = upcoming.pop_if(|(range, _)| range.start <= start) {
             ends.push(range.end);
             holders.push(holder);
         }
-        let next = coming.last().map(|(range, _)| range.start);
+        let next = upcoming.last().map(|(range, _)| range.start);
         let end = ends.iter().copied().chain(next).fold(slots, u32::min);
-        let said = say(&holders);
+        let summary = summarize(&holders);
         match pieces.last_mut() {
-            Some((last, same)) if *same == said => last.end = end,
-            _ => pieces.push((SlotRange { start, end }, said)),
+            Some((last, last_summary)) if *last_summary == summary => last.end = end,
+            _ => pieces.push((SlotRange { start, end }, summary)),
         }
         for i in (0..ends.len()).rev().filter(|i| ends[*i] <= end).collect::<Vec<_>>() {
             ends.swap_remove(i);
@@ -80,25 +80,25 @@ pub fn pieces<H, T: PartialEq>(
     pieces
 }
 
-/// A set of slots: ranges in order, apart from one another.
+/// A set of slots, stored as sorted ranges that neither overlap nor touch.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Encode, Serialize)]
 #[cbor(transparent)]
 #[serde(transparent)]
 pub struct Slots(#[n(0)] Vec<SlotRange>);
 
 impl Slots {
-    /// The slots `start..end`.
+    /// Creates a set of the slots `start..end`.
     pub fn range(start: u32, end: u32) -> Self {
         if start < end { Self(vec![SlotRange { start, end }]) } else { Self::default() }
     }
 
-    /// Whether the slot is among them.
+    /// Returns whether the set contains `slot`.
     pub fn contains(&self, slot: u32) -> bool {
         let i = self.0.partition_point(|r| r.end <= slot);
         self.0.get(i).is_some_and(|r| r.start <= slot)
     }
 
-    /// Adds one slot.
+    /// Adds a slot to the set.
     pub fn insert(&mut self, slot: u32) {
         let i = self.0.partition_point(|r| r.end < slot);
         match self.0.get_mut(i) {
@@ -118,7 +118,7 @@ impl Slots {
         }
     }
 
-    /// Takes one slot away.
+    /// Removes a slot from the set.
     pub fn remove(&mut self, slot: u32) {
         let i = self.0.partition_point(|r| r.end <= slot);
         let Some(&SlotRange { start, end }) = self.0.get(i) else { return };
@@ -129,15 +129,14 @@ impl Slots {
         self.0.splice(i..=i, rest.into_iter().filter(|r| r.start < r.end));
     }
 
-    /// Splits some slots into those that are among these (`true`) and those that are not, in
-    /// order.
+    /// Splits `slots` into consecutive ranges, each marked `true` if it is in this set and `false` otherwise.
     pub fn split(&self, slots: SlotRange) -> impl Iterator<Item = (SlotRange, bool)> {
         let mut start = slots.start;
-        let mut these = self.0[self.0.partition_point(|r| r.end <= start)..].iter().peekable();
+        let mut ranges = self.0[self.0.partition_point(|r| r.end <= start)..].iter().peekable();
         std::iter::from_fn(move || {
-            let (end, is_in) = match these.peek() {
+            let (end, is_in) = match ranges.peek() {
                 Some(next) if next.start > start => (next.start, false),
-                Some(_) => (these.next()?.end, true),
+                Some(_) => (ranges.next()?.end, true),
                 None => (slots.end, false),
             };
             let part = SlotRange { start, end: end.min(slots.end) };
@@ -146,22 +145,22 @@ impl Slots {
         })
     }
 
-    /// Each slot, in order.
+    /// Iterates over the slots in ascending order.
     pub fn iter(&self) -> impl Iterator<Item = u32> {
         self.0.iter().flat_map(|r| r.start..r.end)
     }
 
-    /// The ranges, in order.
+    /// Returns the ranges in ascending order.
     pub fn ranges(&self) -> &[SlotRange] {
         &self.0
     }
 
-    /// How many slots there are.
+    /// Returns the number of slots in the set.
     pub fn len(&self) -> u32 {
         self.0.iter().map(|r| r.end - r.start).sum()
     }
 
-    /// Whether there is none.
+    /// Returns whether the set is empty.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -236,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn pieces_say_of_each_slot_who_holds_it() {
+    fn pieces_report_the_holders_of_each_slot() {
         let mut state = 7_u32;
         let mut next = |below: u32| {
             state = state.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
@@ -251,17 +250,17 @@ mod tests {
                 })
                 .collect();
             let pieces = pieces(slots, held.iter().copied(), |holders| holders.iter().copied().max());
-            let said = pieces.iter().flat_map(|(range, said)| (range.start..range.end).map(|_| *said));
+            let actual = pieces.iter().flat_map(|(range, actual)| (range.start..range.end).map(|_| *actual));
             let holds = |slot| move |(range, _): &&(SlotRange, u32)| (range.start..range.end).contains(&slot);
-            let each =
+            let expected =
                 (0..slots).map(|slot| held.iter().filter(holds(slot)).map(|(_, holder)| *holder).max());
-            assert!(said.eq(each), "{held:?} {pieces:?}");
+            assert!(actual.eq(expected), "{held:?} {pieces:?}");
             assert!(pieces.windows(2).all(|w| w[0].0.end == w[1].0.start && w[0].1 != w[1].1));
         }
     }
 
     #[test]
-    fn a_range_is_split_by_a_set_and_ranges_make_one() {
+    fn ranges_collect_into_a_set_that_splits_other_ranges() {
         let mut state = 7_u32;
         let mut next = |below: u32| {
             state = state.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
@@ -282,13 +281,13 @@ mod tests {
     }
 
     #[test]
-    fn a_range_lies_in_lots() {
-        let lots = |start, end, size| {
-            SlotRange { start, end }.lots(size).map(|lot| (lot.start, lot.end)).collect::<Vec<_>>()
+    fn a_range_splits_at_batch_boundaries() {
+        let batches = |start, end, size| {
+            SlotRange { start, end }.lots(size).map(|batch| (batch.start, batch.end)).collect::<Vec<_>>()
         };
-        assert_eq!(lots(3, 13, 4), [(3, 4), (4, 8), (8, 12), (12, 13)]);
-        assert_eq!(lots(3, 13, u32::MAX), [(3, 13)]);
-        assert_eq!(lots(5, 7, 1), [(5, 6), (6, 7)]);
-        assert_eq!(lots(5, 5, 4), []);
+        assert_eq!(batches(3, 13, 4), [(3, 4), (4, 8), (8, 12), (12, 13)]);
+        assert_eq!(batches(3, 13, u32::MAX), [(3, 13)]);
+        assert_eq!(batches(5, 7, 1), [(5, 6), (6, 7)]);
+        assert_eq!(batches(5, 5, 4), []);
     }
 }

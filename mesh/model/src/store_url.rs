@@ -1,36 +1,36 @@
-//! Where a key-value store is.
+//! URLs of Redis and Valkey key-value stores.
 
 use crate::server::{Scheme, Server, ServerError};
 use std::str::FromStr;
 
-/// `redis://HOST:PORT/DATABASE`, or `rediss://` for TLS; Valkey speaks the same.
+/// The URL of a Redis or Valkey database: `redis://HOST:PORT/DATABASE`, or `rediss://` for TLS.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StoreUrl {
-    /// Its server.
+    /// The Redis or Valkey server.
     pub server: Server,
-    /// The number of its database.
+    /// Database number.
     pub database: u32,
 }
 
 impl FromStr for StoreUrl {
     type Err = &'static str;
 
-    /// An error does not repeat the text, which may have a password.
+    /// Parses a store URL. Errors do not include the input, which may contain a password.
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        const SHAPE: &str =
-            "no address of a store: write redis://cache.example.com:6379, or rediss:// for TLS";
+        const INVALID_URL: &str =
+            "not a valid store address: write redis://cache.example.com:6379, or rediss:// for TLS";
         let (server, database) = Server::of_url(text).map_err(|error| match error {
-            ServerError::Shape => SHAPE,
+            ServerError::Shape => INVALID_URL,
             ServerError::Login => {
                 "an address with a login or options, which all members could read: write the address alone, and \
                  put the password into the secret that `secret` names"
             }
         })?;
         if !matches!(server.scheme, Scheme::Redis | Scheme::Rediss) {
-            return Err(SHAPE);
+            return Err(INVALID_URL);
         }
         let database = if database.is_empty() { Ok(0) } else { database.parse() };
-        let database = database.map_err(|_| "an address whose path is no number of a database: write /0")?;
+        let database = database.map_err(|_| "an address whose path is not a database number: write /0")?;
         Ok(Self { server, database })
     }
 }
@@ -40,7 +40,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_address_has_no_login_and_says_where_the_store_is() {
+    fn a_url_has_a_server_and_a_database_but_no_login() {
         let store = |is_tls, host: &str, port, database| {
             let scheme = if is_tls { Scheme::Rediss } else { Scheme::Redis };
             StoreUrl { server: Server { scheme, host: host.into(), port }, database }

@@ -1,5 +1,5 @@
-//! Time comes in as an argument. Monotonic and wall time are two types: timeouts
-//! use the first, certificates and contact windows the second.
+//! Time types. Callers pass the current time as an argument. Monotonic and wall time are distinct types:
+//! timeouts use monotonic time, while certificates and contact windows use wall time.
 
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
@@ -7,12 +7,12 @@ use std::fmt;
 use std::ops::{Add, Sub};
 use std::time::Duration;
 
-/// Monotonic time in nanoseconds since an arbitrary start of this process.
+/// Monotonic time in nanoseconds since an arbitrary point in this process's lifetime.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Mono(pub u64);
 
 impl Mono {
-    /// The time that passed since `earlier`; zero if `earlier` is later.
+    /// Returns the time elapsed since `earlier`, or zero if `earlier` is later.
     pub fn since(self, earlier: Mono) -> Duration {
         Duration::from_nanos(self.0.saturating_sub(earlier.0))
     }
@@ -21,7 +21,7 @@ impl Mono {
 impl Add<Duration> for Mono {
     type Output = Mono;
 
-    /// Saturates: a duration that a peer supplied cannot overflow the clock.
+    /// Adds a duration, saturating so that a value from a peer cannot overflow the clock.
     fn add(self, d: Duration) -> Mono {
         Mono(self.0.saturating_add(u64::try_from(d.as_nanos()).unwrap_or(u64::MAX)))
     }
@@ -38,7 +38,7 @@ pub struct Wall(#[n(0)] pub u64);
 impl Add<Duration> for Wall {
     type Output = Wall;
 
-    /// Saturates.
+    /// Adds a duration, saturating on overflow.
     fn add(self, d: Duration) -> Wall {
         Wall(self.0.saturating_add(u64::try_from(d.as_millis()).unwrap_or(u64::MAX)))
     }
@@ -47,13 +47,13 @@ impl Add<Duration> for Wall {
 impl Sub<Duration> for Wall {
     type Output = Wall;
 
-    /// Stops at the epoch.
+    /// Subtracts a duration, saturating at the Unix epoch.
     fn sub(self, d: Duration) -> Wall {
         Wall(self.0.saturating_sub(u64::try_from(d.as_millis()).unwrap_or(u64::MAX)))
     }
 }
 
-/// Date and time in UTC: `2026-11-26 01:20:34`.
+/// Formats the date and time in UTC, as in `2026-11-26 01:20:34`.
 impl fmt::Display for Wall {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (days, seconds) = (self.0 / 86_400_000, self.0 / 1_000 % 86_400);
@@ -72,17 +72,17 @@ impl fmt::Display for Wall {
     }
 }
 
-/// Both clocks at one moment.
+/// The current time on both the monotonic and the wall clock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Now {
     /// Monotonic time.
     pub mono: Mono,
-    /// Wall time, as the operating system gives it.
+    /// Wall time, as reported by the operating system.
     pub wall: Wall,
 }
 
-/// A hybrid logical clock reading (Kulkarni et al., 2014): wall milliseconds and
-/// a counter that orders what happened within one of them.
+/// A hybrid logical clock timestamp (Kulkarni et al., 2014): wall time in milliseconds, and a counter that
+/// orders events within the same millisecond.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Encode, Decode, Serialize, Deserialize,
 )]
@@ -91,24 +91,24 @@ pub struct Hlc {
     /// Milliseconds since the Unix epoch.
     #[n(0)]
     pub wall: Wall,
-    /// Order within that millisecond.
+    /// Logical counter that orders events within the same millisecond.
     #[n(1)]
     pub count: u32,
 }
 
-/// Issues readings that never repeat and never go back, whatever the wall clock does.
+/// A hybrid logical clock. Its timestamps strictly increase, even if the wall clock goes backwards.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct HlcClock {
     last: Hlc,
 }
 
 impl HlcClock {
-    /// A clock that continues after `last`.
+    /// Creates a clock whose timestamps are all later than `last`.
     pub fn after(last: Hlc) -> Self {
         Self { last }
     }
 
-    /// The next reading: after every one issued or observed so far.
+    /// Returns a new timestamp that is later than every timestamp issued or observed so far.
     pub fn tick(&mut self, wall: Wall) -> Hlc {
         self.last = if wall > self.last.wall {
             Hlc { wall, count: 0 }
@@ -120,12 +120,13 @@ impl HlcClock {
         self.last
     }
 
-    /// Takes note of a reading of another node. The caller bounds how far ahead it may be.
+    /// Advances the clock to a timestamp received from another node. The caller must limit how far ahead that
+    /// timestamp may be.
     pub fn observe(&mut self, seen: Hlc) {
         self.last = self.last.max(seen);
     }
 
-    /// The highest reading so far.
+    /// Returns the latest timestamp issued or observed so far.
     pub fn last(&self) -> Hlc {
         self.last
     }

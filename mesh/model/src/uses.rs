@@ -1,4 +1,4 @@
-//! What a workload may use of the world outside the mesh, as its manifest grants it.
+//! The external resources that a workload's manifest allows it to use.
 
 mod container;
 mod files;
@@ -8,7 +8,7 @@ mod swap;
 
 pub use container::ContainerUse;
 #[doc(hidden)]
-pub use container::Trial;
+pub use container::ProviderTrial;
 pub use files::{FileUse, is_guest_path, lies_in};
 pub use secret::SecretUse;
 #[doc(hidden)]
@@ -22,119 +22,123 @@ use std::fmt;
 use std::net::IpAddr;
 use std::str::FromStr;
 
-/// Destinations of one kind that a workload may have.
+/// Maximum number of HTTP destinations, and of TCP destinations, per workload.
 pub const DESTINATIONS_MAX: usize = 64;
-/// Values of `wasi:config` that a workload may have; names and values have the bounds of variables.
+/// Maximum number of `wasi:config` values per workload. Names and values have the same size limits as
+/// environment variables.
 pub const CONFIG_MAX: usize = 64;
-/// Stores that a workload may have.
+/// Maximum number of key-value stores per workload.
 pub const STORES_MAX: usize = 16;
-/// Containers of objects that a workload may have.
+/// Maximum number of object containers per workload.
 pub const CONTAINERS_MAX: usize = 16;
-/// Paths at which a workload's guests may have a folder or a file.
+/// Maximum number of guest paths at which a workload may mount a directory or a file.
 pub const FILES_MAX: usize = 16;
-/// Secrets that a workload may have, beside the logins of its stores.
+/// Maximum number of secrets per workload, not counting the credentials of its stores.
 pub const SECRETS_MAX: usize = 64;
-/// A host name (RFC 1123).
+/// Maximum length of a host name (RFC 1123).
 const HOST_BYTES_MAX: usize = 253;
-/// One label of it.
+/// Maximum length of one label of a host name.
 const LABEL_BYTES_MAX: usize = 63;
 
-/// What a workload may use. Begin with the default, which is nothing.
+/// The external resources that a workload may use. Start from the default, which grants nothing.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Default, Encode, Decode)]
 #[cbor(map)]
 #[non_exhaustive]
 pub struct Uses {
-    /// What `wasi:config` answers.
+    /// The configuration values that `wasi:config` returns.
     #[n(0)]
     #[cbor(default)]
     pub config: BTreeMap<String, String>,
-    /// Where it may send HTTP requests.
+    /// Destinations to which the workload may send HTTP requests.
     #[n(1)]
     #[cbor(default)]
     pub http: Vec<Destination>,
-    /// Where it may connect over TCP.
+    /// Destinations to which the workload may open TCP connections.
     #[n(2)]
     #[cbor(default)]
     pub tcp: Vec<Destination>,
-    /// Its key-value stores, by the names under which it opens them.
+    /// Key-value stores, keyed by the name under which the workload opens them.
     #[n(3)]
     #[cbor(default)]
     pub stores: BTreeMap<String, StoreUse>,
-    /// Its containers of objects, by the names under which it opens them.
+    /// Object containers, keyed by the name under which the workload opens them.
     #[n(4)]
     #[cbor(skip_if = "BTreeMap::is_empty")]
     pub containers: BTreeMap<String, ContainerUse>,
-    /// Its folders and files, by the paths under which guests find them.
+    /// Mounted directories and files, keyed by their path in the guest.
     #[n(6)]
     #[cbor(skip_if = "BTreeMap::is_empty")]
     pub files: BTreeMap<String, FileUse>,
-    /// Its secrets by name.
+    /// The workload's secrets, keyed by name.
     #[n(7)]
     #[cbor(skip_if = "BTreeMap::is_empty")]
     pub secrets: BTreeMap<String, SecretUse>,
-    /// The store that is on its way to another provider.
+    /// The migration of a store to another provider, if one is in progress.
     #[n(8)]
     pub migration: Option<Migration>,
-    /// Providers of the manifest that an operator replaced.
+    /// The manifest's original providers, for stores and containers whose provider an operator replaced.
     #[n(9)]
     #[cbor(skip_if = "Replaced::is_empty")]
     pub replaced: Replaced,
-    /// The bucket that the nodes try before it replaces a container's provider.
+    /// An S3 bucket that the nodes test before it replaces a container's provider.
     #[doc(hidden)]
     #[n(10)]
-    pub trial: Option<Trial>,
+    pub trial: Option<ProviderTrial>,
 }
 
-/// A key-value store.
+/// The configuration of a workload's key-value store.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Default, Encode, Decode)]
 #[cbor(map)]
 #[non_exhaustive]
 pub struct StoreUse {
-    /// Where it is, such as `redis://cache.internal:6379`; none for one in the memory of the node.
+    /// The store's URL, such as `redis://cache.internal:6379`. `None` for a store in the node's memory.
     #[n(0)]
     pub url: Option<String>,
-    /// The name of its login.
+    /// The name of the secret that holds the store's credentials.
     #[n(1)]
     pub secret: Option<String>,
-    /// Of one in the mesh ([`MESH`]): the bytes that it may hold.
+    /// Maximum size in bytes, for a store replicated in the mesh ([`MESH`]).
     #[n(2)]
     pub bytes_max: Option<u64>,
-    /// The same: how long a value stays, in milliseconds; for good if none.
+    /// The TTL of each value in milliseconds, for a store replicated in the mesh. With `None`, values never
+    /// expire.
     #[n(3)]
     pub lifetime_ms: Option<u64>,
 }
 
-/// The label by which nodes say that they provide what `uses` names. On nodes of the first release such a workload
-/// would not start, or be denied everything.
+/// The node label that indicates support for the resources in a workload's `uses`. On nodes of the first
+/// release, such a workload would fail to start or be denied all access.
 pub const PROVIDES: &str = "orbweave.dev/provides";
-/// What the labels begin with by which nodes say that they have a folder for workloads; its name follows.
+/// The prefix of the node labels that advertise a directory available to workloads. The directory's name
+/// follows the prefix.
 pub const HAS_FOLDER: &str = "orbweave.dev/folder/";
-/// The label by which nodes say that guests may have files there. On older ones they would find none.
+/// The node label that indicates support for mounting files into guests. On older nodes, guests would find no
+/// files.
 pub const HAS_FILES: &str = "orbweave.dev/files";
 
-/// The URL of a store that the workload's replicas share, and nodes of the mesh keep.
+/// The URL of a store that is replicated on the mesh's own nodes and shared by the workload's replicas.
 pub const MESH: &str = "mesh:";
 
 impl StoreUse {
-    /// Whether nodes of the mesh keep it.
+    /// Returns whether the store is replicated on the mesh's own nodes.
     pub fn is_of_mesh(&self) -> bool {
         self.url.as_deref() == Some(MESH)
     }
 }
 
 impl Uses {
-    /// Whether it grants nothing.
+    /// Returns whether no resource is granted.
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }
 
-    /// Whether nodes of the mesh keep any of it.
+    /// Returns whether any store or container is replicated in the mesh, and therefore needs voters.
     pub fn needs_voters(&self) -> bool {
         self.all_stores().any(StoreUse::is_of_mesh)
             || self.containers.values().any(|container| container.mesh.is_some())
     }
 
-    /// The names of all its secrets, logins among them.
+    /// Returns the names of all secrets in use, including the credentials of stores and containers.
     pub fn secret_names(&self) -> impl Iterator<Item = &String> {
         let stores = self.all_stores().flat_map(|store| &store.secret);
         self.secrets
@@ -148,23 +152,24 @@ impl Uses {
         self.stores.values().chain(self.migration.iter().map(|migration| &migration.to))
     }
 
-    /// What is above its bound, and the bound.
+    /// Returns the first exceeded limit, if any, as a description of the limited items and their maximum
+    /// number.
     pub fn beyond(&self) -> Option<(&'static str, u64)> {
-        let bounds = [
-            (self.config.len(), "values of configuration", CONFIG_MAX),
+        let limits = [
+            (self.config.len(), "configuration values", CONFIG_MAX),
             (self.http.len().max(self.tcp.len()), "destinations", DESTINATIONS_MAX),
             (self.stores.len(), "stores", STORES_MAX),
             (self.containers.len(), "containers", CONTAINERS_MAX),
-            (self.files.len(), "paths of files", FILES_MAX),
+            (self.files.len(), "file paths", FILES_MAX),
             (self.secrets.len(), "secrets", SECRETS_MAX),
         ];
-        let above = bounds.into_iter().find(|(len, _, max)| len > max);
-        above.map(|(_, what, max)| (what, max as u64))
+        let exceeded = limits.into_iter().find(|(len, _, max)| len > max);
+        exceeded.map(|(_, what, max)| (what, max as u64))
     }
 }
 
-/// Where a workload may connect: a host by its name, all hosts below a name (`*.example.com`), or an
-/// address; with a port, or with the one that is usual for what is spoken.
+/// A destination to which a workload may connect: a host name, all subdomains of a name (`*.example.com`), or
+/// an IP address. Without an explicit port, the protocol's default port applies.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Destination {
     host: Host,
@@ -174,77 +179,79 @@ pub struct Destination {
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum Host {
     Name(String),
-    /// What names of these hosts end with, from the point on.
-    Below(String),
+    /// All subdomains of a name. Holds their common suffix, including the leading dot.
+    Subdomains(String),
     Address(IpAddr),
 }
 
-/// Why a text is no destination. Nothing was changed.
+/// An error from parsing a [`Destination`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DestinationError {
-    /// It has more than a host and a port. What it says is not repeated: it may have a password.
-    #[error("a destination has a host and perhaps a port, and neither a scheme nor a path: write {0}")]
+    /// The input contains more than a host and a port. The error holds only the host and port, because the
+    /// rest may contain a password.
+    #[error("a destination is a host with an optional port, without a scheme or path: write {0}")]
     Url(String),
-    /// Its port is none.
-    #[error("{0:?} has no port from 1 to 65535 behind its `:`; an IPv6 address stands in [ ]")]
+    /// The port is invalid.
+    #[error("{0:?} has no port from 1 to 65535 after its `:`; enclose an IPv6 address in [ ]")]
     Port(String),
-    /// Its wildcard is for something else than whole labels at the beginning.
-    #[error("{0:?} has a wildcard that is not allowed: write `*.example.com` for all hosts below a name")]
+    /// A wildcard is used other than as the whole first label.
+    #[error("{0:?} has a wildcard that is not allowed: write `*.example.com` for all subdomains of a name")]
     Wildcard(String),
-    /// Its host is no name.
-    #[error("{0:?} is no host: write a name such as api.example.com, `*.example.com` or an address")]
+    /// The host is not a valid name or address.
+    #[error("{0:?} is not a valid host: write a name such as api.example.com, `*.example.com` or an address")]
     Name(String),
 }
 
 impl Destination {
-    /// Whether it is of this host, as a name or an address in text, at this port; `usual` is the port
-    /// where none is written.
-    pub fn is_host(&self, host: &str, port: u16, usual: u16) -> bool {
-        let host = normal(host);
-        self.port.unwrap_or(usual) == port
+    /// Returns whether this destination matches `host` (a name or a textual IP address) and `port`.
+    /// `default_port` applies if the destination specifies no port.
+    pub fn is_host(&self, host: &str, port: u16, default_port: u16) -> bool {
+        let host = normalize_host(host);
+        self.port.unwrap_or(default_port) == port
             && match &self.host {
                 Host::Name(name) => *name == host,
-                Host::Below(end) => host.len() > end.len() && host.ends_with(end.as_str()),
-                Host::Address(address) => literal(&host) == Some(address.to_canonical()),
+                Host::Subdomains(suffix) => host.len() > suffix.len() && host.ends_with(suffix.as_str()),
+                Host::Address(address) => parse_ip_literal(&host) == Some(address.to_canonical()),
             }
     }
 
-    /// Whether it is this very address at this port.
-    pub fn is_address(&self, address: IpAddr, port: u16, usual: u16) -> bool {
-        self.port.unwrap_or(usual) == port
+    /// Returns whether this destination is exactly this IP address and port. `default_port` applies if the
+    /// destination specifies no port.
+    pub fn is_address(&self, address: IpAddr, port: u16, default_port: u16) -> bool {
+        self.port.unwrap_or(default_port) == port
             && matches!(self.host, Host::Address(own) if own.to_canonical() == address.to_canonical())
     }
 
-    /// Whether a host of this name is meant at any port.
+    /// Returns whether this destination matches `host`, ignoring the port.
     pub fn is_named(&self, host: &str) -> bool {
         let port = self.port.unwrap_or_default();
         self.is_host(host, port, port)
     }
 
-    /// The port, where one is written.
+    /// Returns the port, if one is specified.
     pub fn port(&self) -> Option<u16> {
         self.port
     }
 }
 
-/// A host as text compares it: in small letters, and without the point at its end.
-fn normal(host: &str) -> String {
+/// Normalizes a host name for comparison: lower case, without a trailing dot.
+fn normalize_host(host: &str) -> String {
     host.strip_suffix('.').unwrap_or(host).to_ascii_lowercase()
 }
 
-/// An address in text, which is in brackets in a URL.
-fn literal(host: &str) -> Option<IpAddr> {
+/// Parses an IP address, which may be enclosed in brackets as in a URL.
+fn parse_ip_literal(host: &str) -> Option<IpAddr> {
     let bare = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
     bare.parse().ok().map(|address: IpAddr| address.to_canonical())
 }
 
-fn is_name(name: &str) -> bool {
-    let fine = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-' || b == b'_';
+fn is_valid_host_name(name: &str) -> bool {
+    let is_allowed = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-' || b == b'_';
     (1..=HOST_BYTES_MAX).contains(&name.len())
         && name
             .split('.')
-            .all(|label| (1..=LABEL_BYTES_MAX).contains(&label.len()) && label.bytes().all(fine))
-        // Resolvers take `127.1` and `2130706433` for addresses, so that a name would hide one.
+            .all(|label| (1..=LABEL_BYTES_MAX).contains(&label.len()) && label.bytes().all(is_allowed))
+        // Resolvers treat `127.1` and `2130706433` as IP addresses, so such a name could disguise an address.
         && name.rsplit('.').next().is_some_and(|last| !last.bytes().all(|b| b.is_ascii_digit()))
 }
 
@@ -252,35 +259,37 @@ impl FromStr for Destination {
     type Err = DestinationError;
 
     fn from_str(text: &str) -> Result<Self, DestinationError> {
-        let shown = || text.chars().take(80).collect::<String>();
+        let excerpt = || text.chars().take(80).collect::<String>();
         let rest = text.split_once("://").map_or(text, |(_, rest)| rest);
         let authority = rest.split(['/', '?', '#']).next().unwrap_or_default();
         if authority != text || text.contains('@') {
             let host = authority.rsplit('@').next().unwrap_or_default();
             return Err(DestinationError::Url(host.chars().take(80).collect()));
         }
-        // An IPv6 address has colons of its own.
+        // The colons in an IPv6 address are not port separators.
         if let Ok(address) = text.parse::<IpAddr>() {
             return Ok(Self { host: Host::Address(address), port: None });
         }
-        let after_address = text.rfind(']').map_or(0, |end| end + 1);
+        let after_address = text.rfind(']').map_or(0, |suffix| suffix + 1);
         let (host, port) = match text[after_address..].find(':') {
             None => (text, None),
             Some(colon) => {
                 let (host, port) = text.split_at(after_address + colon);
                 let port = port[1..].parse::<u16>().ok().filter(|port| *port > 0);
-                (host, Some(port.ok_or_else(|| DestinationError::Port(shown()))?))
+                (host, Some(port.ok_or_else(|| DestinationError::Port(excerpt()))?))
             }
         };
-        if let Some(address) = literal(host) {
+        if let Some(address) = parse_ip_literal(host) {
             return Ok(Self { host: Host::Address(address), port });
         }
-        let name = normal(host);
+        let name = normalize_host(host);
         let host = match name.strip_prefix('*') {
-            Some(end) if end.strip_prefix('.').is_some_and(is_name) => Host::Below(end.to_owned()),
-            _ if name.contains('*') => return Err(DestinationError::Wildcard(shown())),
-            _ if is_name(&name) => Host::Name(name),
-            _ => return Err(DestinationError::Name(shown())),
+            Some(suffix) if suffix.strip_prefix('.').is_some_and(is_valid_host_name) => {
+                Host::Subdomains(suffix.to_owned())
+            }
+            _ if name.contains('*') => return Err(DestinationError::Wildcard(excerpt())),
+            _ if is_valid_host_name(&name) => Host::Name(name),
+            _ => return Err(DestinationError::Name(excerpt())),
         };
         Ok(Self { host, port })
     }
@@ -290,7 +299,7 @@ impl fmt::Display for Destination {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match (&self.host, self.port) {
             (Host::Name(name), _) => write!(f, "{name}")?,
-            (Host::Below(end), _) => write!(f, "*{end}")?,
+            (Host::Subdomains(suffix), _) => write!(f, "*{suffix}")?,
             (Host::Address(IpAddr::V6(address)), Some(_)) => write!(f, "[{address}]")?,
             (Host::Address(address), _) => write!(f, "{address}")?,
         }
@@ -314,10 +323,13 @@ impl<'b, C> Decode<'b, C> for Destination {
     }
 }
 
-/// The name of a store or of a secret: a file may be called so.
+/// Returns whether `name` is a valid name for a store or a secret. A valid name is safe to use as a file
+/// name.
 pub fn is_plain_name(name: &str) -> bool {
-    let fine = |b: u8| b.is_ascii_alphanumeric() || b"-_.".contains(&b);
-    (1..=limit::NAME_BYTES_MAX).contains(&name.len()) && name.bytes().all(fine) && !name.starts_with('.')
+    let is_allowed = |b: u8| b.is_ascii_alphanumeric() || b"-_.".contains(&b);
+    (1..=limit::NAME_BYTES_MAX).contains(&name.len())
+        && name.bytes().all(is_allowed)
+        && !name.starts_with('.')
 }
 
 #[cfg(test)]
@@ -329,7 +341,7 @@ mod tests {
     }
 
     #[test]
-    fn a_destination_is_one_host_or_all_below_a_name_at_one_port() {
+    fn a_destination_matches_one_host_or_all_subdomains_on_one_port() {
         for (destination, host, port, expected) in [
             ("api.example.com", "api.example.com", 443, true),
             ("api.example.com", "API.Example.com.", 443, true),
@@ -354,11 +366,11 @@ mod tests {
     }
 
     #[test]
-    fn a_destination_is_written_as_it_is_read_and_what_is_none_says_what_to_write() {
+    fn destinations_round_trip_and_parse_errors_suggest_a_fix() {
         for text in ["a.example", "*.a.example:8443", "10.0.0.1", "10.0.0.1:80", "[::1]:80", "2001:db8::1"] {
             assert_eq!(text.parse::<Destination>().unwrap().to_string(), text);
         }
-        for (text, why) in [
+        for (text, expected) in [
             ("https://api.example.com:8443/v1", "write api.example.com:8443"),
             ("me:secret@api.example.com", "write api.example.com"),
             ("api.example.com:0", "no port"),
@@ -366,19 +378,19 @@ mod tests {
             ("*", "a wildcard"),
             ("api.*.com", "a wildcard"),
             ("*api.example.com", "a wildcard"),
-            ("", "is no host"),
-            ("a b", "is no host"),
-            ("127.1", "is no host"),
-            ("2130706433", "is no host"),
-            ("a..b", "is no host"),
+            ("", "is not a valid host"),
+            ("a b", "is not a valid host"),
+            ("127.1", "is not a valid host"),
+            ("2130706433", "is not a valid host"),
+            ("a..b", "is not a valid host"),
         ] {
             let error = text.parse::<Destination>().unwrap_err().to_string();
-            assert!(error.contains(why) && !error.contains("secret"), "{text}: {error}");
+            assert!(error.contains(expected) && !error.contains("secret"), "{text}: {error}");
         }
     }
 
     #[test]
-    fn names_of_secrets_lead_to_no_other_folder() {
+    fn secret_names_cannot_escape_their_directory() {
         assert!(is_plain_name("cache-login") && is_plain_name("a.b_C1"));
         for name in ["", ".", "..", ".hidden", "a/b", "../keys/root", "a b", &"x".repeat(64)] {
             assert!(!is_plain_name(name), "{name}");

@@ -1,54 +1,54 @@
-//! Deterministic CBOR (RFC 8949, section 4.2.1) on the wire.
+//! Deterministic CBOR encoding (RFC 8949, section 4.2.1) for the wire.
 //!
-//! Two shapes, two rules:
-//! - an **envelope** is exact: it decodes only if encoding it again gives the same
-//!   bytes, so no byte of it can be changed unseen;
-//! - a **body** inside an envelope is open: it is kept and hashed as received, and
-//!   keys of a newer version are skipped by the reader and lost by nobody.
+//! There are two decoding modes:
+//! - An **envelope** is decoded *exactly*: decoding succeeds only if re-encoding yields the same bytes, so no
+//!   byte can be changed undetected.
+//! - A **body** inside an envelope is *open* to extension: it is stored and hashed as received, so keys added
+//!   by a newer version are skipped when decoding but never lost.
 
 use minicbor::{Decode, Encode};
 
-/// Why bytes from a peer or a file were not understood. Nothing was changed.
+/// An error from decoding bytes that came from a peer or a file.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum WireError {
-    /// Longer than the named bound.
+    /// The input exceeds its size limit.
     #[error("{what} has {len} bytes, more than the {max} allowed")]
     TooLong {
-        /// What was read.
+        /// A description of the value being decoded.
         what: &'static str,
-        /// Its length in bytes.
+        /// The length of the input in bytes.
         len: usize,
-        /// The bound in bytes.
+        /// The limit in bytes.
         max: usize,
     },
-    /// Not the CBOR that was expected.
+    /// The input is not the expected CBOR.
     #[error("{what} is malformed: {why}")]
     Malformed {
-        /// What was read.
+        /// A description of the value being decoded.
         what: &'static str,
-        /// What the decoder says.
+        /// The decoder's error message.
         why: String,
     },
-    /// Understood, but not in the one encoding that is allowed, or with bytes behind it.
+    /// The input was decoded, but is not in the canonical encoding or has trailing bytes.
     #[error("{what} is not in its canonical encoding")]
     NotCanonical {
-        /// What was read.
+        /// A description of the value being decoded.
         what: &'static str,
     },
 }
 
-/// Most messages are no longer, so that their bytes are not moved while they grow.
-const USUAL_BYTES: usize = 128;
+/// Initial capacity of the encoding buffer. Most messages fit without reallocation.
+const INITIAL_CAPACITY_BYTES: usize = 128;
 
-/// The bytes of a value.
+/// Encodes a value as CBOR.
 pub fn encode<T: Encode<()>>(value: &T) -> Vec<u8> {
-    let mut bytes = Vec::with_capacity(USUAL_BYTES);
+    let mut bytes = Vec::with_capacity(INITIAL_CAPACITY_BYTES);
     // Writing to a Vec cannot fail, and our types have no failing encoders.
     let _ = minicbor::encode(value, &mut bytes);
     bytes
 }
 
-/// Reads an open body: unknown keys are skipped, trailing bytes refused.
+/// Decodes an extensible body of at most `max` bytes. Skips unknown keys and rejects trailing bytes.
 pub fn decode_open<'b, T: Decode<'b, ()>>(
     what: &'static str,
     bytes: &'b [u8],
@@ -67,7 +67,7 @@ pub fn decode_open<'b, T: Decode<'b, ()>>(
     Ok(value)
 }
 
-/// Reads an exact envelope: it must encode again to the very same bytes.
+/// Decodes an envelope of at most `max` bytes. Fails unless re-encoding it yields exactly the same bytes.
 pub fn decode_exact<'b, T: Decode<'b, ()> + Encode<()>>(
     what: &'static str,
     bytes: &'b [u8],

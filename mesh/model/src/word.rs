@@ -1,45 +1,47 @@
-//! Words of labels, most of which one comparison of numbers tells apart.
+//! Label keys and values that can usually be compared with a single integer comparison.
 
 use std::cmp::Ordering;
 use std::fmt;
 
-/// How many bytes of a word its tag holds.
-const TAGGED: usize = 7;
+/// Number of trailing bytes of the text that a tag holds.
+const TAG_TEXT_BYTES: usize = 7;
 
-/// A key or a value of a label, owned or borrowed. Placers compare one for each node and
-/// condition, and nearly always its tag decides: `site-12` and `site-14`, `example.org/arch`
-/// and `example.org/tier` differ at their end.
+/// A label key or value, owned or borrowed, optimized for comparison.
+///
+/// Placement makes one comparison per node and condition. An integer tag that holds the last bytes of the
+/// text nearly always decides it, because labels tend to differ at the end: `site-12` and `site-14`,
+/// `example.org/arch` and `example.org/tier`.
 #[derive(Clone, Copy)]
 pub struct Word<T = Box<str>> {
-    /// The last bytes and, above them, the length.
+    /// The last bytes of the text, with its length in the most significant byte.
     tag: u64,
     text: T,
 }
 
 impl<T: AsRef<str>> Word<T> {
-    /// This text, which may be any.
+    /// Creates a word from arbitrary text.
     pub fn new(text: T) -> Self {
         let bytes = text.as_ref().as_bytes();
-        let last = &bytes[bytes.len().saturating_sub(TAGGED)..];
+        let last = &bytes[bytes.len().saturating_sub(TAG_TEXT_BYTES)..];
         let mut tag = [0; 8];
         tag[..last.len()].copy_from_slice(last);
-        tag[TAGGED] = u8::try_from(bytes.len()).unwrap_or(u8::MAX);
+        tag[TAG_TEXT_BYTES] = u8::try_from(bytes.len()).unwrap_or(u8::MAX);
         Self { tag: u64::from_le_bytes(tag), text }
     }
 
-    /// Its text.
+    /// Returns the text.
     pub fn as_str(&self) -> &str {
         self.text.as_ref()
     }
 
-    /// The same, borrowed.
+    /// Returns a word that borrows this word's text.
     pub fn borrow(&self) -> Word<&str> {
         Word { tag: self.tag, text: self.text.as_ref() }
     }
 
-    /// Whether its tag holds all of it.
-    fn is_in_tag(&self) -> bool {
-        self.tag >> (8 * TAGGED) <= TAGGED as u64
+    /// Returns whether the tag holds the entire text.
+    fn fits_in_tag(&self) -> bool {
+        self.tag >> (8 * TAG_TEXT_BYTES) <= TAG_TEXT_BYTES as u64
     }
 }
 
@@ -51,16 +53,16 @@ impl From<&str> for Word {
 
 impl<T: AsRef<str>, U: AsRef<str>> PartialEq<Word<U>> for Word<T> {
     fn eq(&self, other: &Word<U>) -> bool {
-        self.tag == other.tag && (self.is_in_tag() || self.as_str() == other.as_str())
+        self.tag == other.tag && (self.fits_in_tag() || self.as_str() == other.as_str())
     }
 }
 
 impl<T: AsRef<str>> Eq for Word<T> {}
 
-/// An order for maps, and not that of the alphabet.
+/// An arbitrary order for use in maps. It is not alphabetical.
 impl<T: AsRef<str>> Ord for Word<T> {
     fn cmp(&self, other: &Self) -> Ordering {
-        let by_text = || if self.is_in_tag() { Ordering::Equal } else { self.as_str().cmp(other.as_str()) };
+        let by_text = || if self.fits_in_tag() { Ordering::Equal } else { self.as_str().cmp(other.as_str()) };
         self.tag.cmp(&other.tag).then_with(by_text)
     }
 }
@@ -87,13 +89,13 @@ impl<T: AsRef<str>> fmt::Display for Word<T> {
 mod tests {
     use super::*;
 
-    /// All of two letters, up to a bit more than a tag holds: many are nearly the same.
+    /// Covers all strings of `a` and `b` up to slightly longer than a tag holds, so many are nearly equal.
     #[test]
-    fn words_are_the_same_when_their_texts_are() {
+    fn words_are_equal_exactly_when_their_texts_are() {
         let longer =
             |words: &Vec<String>| words.iter().flat_map(|w| ["a", "b"].map(|c| c.to_owned() + w)).collect();
         let words = std::iter::successors(Some(vec![String::new()]), |words| Some(longer(words)));
-        let words: Vec<String> = words.take(TAGGED + 3).flatten().collect();
+        let words: Vec<String> = words.take(TAG_TEXT_BYTES + 3).flatten().collect();
         for one in words.iter().map(|text| Word::new(text.as_str())) {
             for other in words.iter().map(|text| Word::new(text.as_str())) {
                 let are_same = one.as_str() == other.as_str();
@@ -104,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_word_is_told_from_one_that_ends_alike() {
+    fn words_with_the_same_suffix_are_not_equal() {
         let long = "x".repeat(300);
         for (one, other) in [("a-site-12", "b-site-12"), (&long, &long[1..]), ("\0", "")] {
             assert_ne!(Word::new(one), Word::new(other));

@@ -1,4 +1,5 @@
-//! A 64-byte echo through `Net::open` beside the same over plain quinn, in one run.
+//! Compares the latency of a 64-byte echo through `Net::open` with plain quinn, in one run.
+//!
 //! `cargo bench -p orbweave-net --bench echo`
 
 use orbweave_model::{Hash, MeshId, NodeId};
@@ -15,9 +16,9 @@ const ROUNDS: usize = 20;
 const ECHOES_PER_ROUND: usize = 500;
 const PAYLOAD: [u8; 64] = [7; 64];
 
-struct Open;
+struct AllowAllGate;
 
-impl Gate for Open {
+impl Gate for AllowAllGate {
     fn hello(&self) -> Vec<u8> {
         Vec::new()
     }
@@ -56,32 +57,32 @@ async fn start(n: u8) -> (Net, tokio::sync::mpsc::Receiver<NetEvent>, tempfile::
         mdns: false,
         gossip: false,
         blob_dir: dir.path().to_owned(),
-        gate: Arc::new(Open),
+        gate: Arc::new(AllowAllGate),
     })
     .await
     .expect("a network");
     (net, events, dir)
 }
 
-async fn ours(net: &Net, peer: NodeId, kind: StreamKind) -> Duration {
-    let began = Instant::now();
+async fn time_net_echo(net: &Net, peer: NodeId, kind: StreamKind) -> Duration {
+    let started = Instant::now();
     let (mut send, mut recv) = net.open(peer, kind).await.expect("a stream");
     send.write_all(&PAYLOAD).await.expect("written");
     send.finish().expect("finished");
     assert_eq!(recv.read_to_end(1024).await.expect("read"), PAYLOAD);
-    began.elapsed()
+    started.elapsed()
 }
 
-async fn plain(connection: &quinn::Connection) -> Duration {
-    let began = Instant::now();
+async fn time_quinn_echo(connection: &quinn::Connection) -> Duration {
+    let started = Instant::now();
     let (mut send, mut recv) = connection.open_bi().await.expect("a stream");
     send.write_all(&PAYLOAD).await.expect("written");
     send.finish().expect("finished");
     assert_eq!(recv.read_to_end(1024).await.expect("read"), PAYLOAD);
-    began.elapsed()
+    started.elapsed()
 }
 
-fn median(mut times: Vec<Duration>) -> f64 {
+fn median_micros(mut times: Vec<Duration>) -> f64 {
     times.sort_unstable();
     times[times.len() / 2].as_secs_f64() * 1e6
 }
@@ -93,7 +94,7 @@ async fn main() {
     let (b, mut b_events, _b_dir) = start(2).await;
     a.dial(PeerAddress { node: b.id(), addresses: vec![b.local_address().expect("an address")] });
     while !matches!(a_events.recv().await, Some(NetEvent::LinkUp { .. })) {}
-    // Streams that the gate does not take come by the event channel.
+    // Streams that the gate does not handle arrive on the event channel.
     tokio::spawn(async move {
         while let Some(event) = b_events.recv().await {
             if let NetEvent::Stream { mut send, mut recv, .. } = event {
@@ -104,7 +105,7 @@ async fn main() {
             }
         }
     });
-    let (server, client) = plain_pair();
+    let (server, client) = quinn_endpoints();
     let address = server.local_addr().expect("an address");
     tokio::spawn(async move {
         let connection = server.accept().await.expect("a dial").await.expect("a handshake");
@@ -117,30 +118,31 @@ async fn main() {
     });
     let connection = client.connect(address, "plain").expect("dialled").await.expect("connected");
 
-    let (mut taken, mut evented, mut raw) = (Vec::new(), Vec::new(), Vec::new());
+    let (mut via_gate, mut via_events, mut raw) = (Vec::new(), Vec::new(), Vec::new());
     for round in 0..=ROUNDS {
         for _ in 0..ECHOES_PER_ROUND {
             let (t, e, r) = (
-                ours(&a, b.id(), StreamKind::Invoke).await,
-                ours(&a, b.id(), StreamKind::Http).await,
-                plain(&connection).await,
+                time_net_echo(&a, b.id(), StreamKind::Invoke).await,
+                time_net_echo(&a, b.id(), StreamKind::Http).await,
+                time_quinn_echo(&connection).await,
             );
             // The first round warms up.
             if round > 0 {
-                taken.push(t);
-                evented.push(e);
+                via_gate.push(t);
+                via_events.push(e);
                 raw.push(r);
             }
         }
     }
-    let (taken, evented, raw) = (median(taken), median(evented), median(raw));
+    let (via_gate, via_events, raw) =
+        (median_micros(via_gate), median_micros(via_events), median_micros(raw));
     println!("plain quinn              {raw:7.1} µs");
-    println!("taken by the gate        {taken:7.1} µs   {:.2}x", taken / raw);
-    println!("by the event channel     {evented:7.1} µs   {:.2}x", evented / raw);
+    println!("handled by the gate      {via_gate:7.1} µs   {:.2}x", via_gate / raw);
+    println!("via the event channel    {via_events:7.1} µs   {:.2}x", via_events / raw);
 }
 
-/// quinn with its defaults, and a key that nobody checks.
-fn plain_pair() -> (quinn::Endpoint, quinn::Endpoint) {
+/// Returns a quinn server and client with default settings. The client does not verify the server's key.
+fn quinn_endpoints() -> (quinn::Endpoint, quinn::Endpoint) {
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let pkcs8 =
         [&[0x30, 0x2e, 2, 1, 0, 0x30, 5, 6, 3, 0x2b, 0x65, 0x70, 4, 0x22, 4, 0x20][..], &[9; 32]].concat();
@@ -159,7 +161,7 @@ fn plain_pair() -> (quinn::Endpoint, quinn::Endpoint) {
         .with_protocol_versions(&[&rustls::version::TLS13])
         .expect("TLS 1.3")
         .dangerous()
-        .with_custom_certificate_verifier(Arc::new(Anybody))
+        .with_custom_certificate_verifier(Arc::new(AcceptAnyKey))
         .with_no_client_auth();
     let server = quinn::crypto::rustls::QuicServerConfig::try_from(server).expect("a server");
     let client = quinn::crypto::rustls::QuicClientConfig::try_from(client).expect("a client");
@@ -171,9 +173,9 @@ fn plain_pair() -> (quinn::Endpoint, quinn::Endpoint) {
 }
 
 #[derive(Debug)]
-struct Anybody;
+struct AcceptAnyKey;
 
-impl ServerCertVerifier for Anybody {
+impl ServerCertVerifier for AcceptAnyKey {
     fn verify_server_cert(
         &self,
         _: &CertificateDer<'_>,

@@ -1,8 +1,8 @@
-//! A blob transfer between real nodes over emulated links, with calls and heartbeats beside it.
+//! Measures a blob transfer between real nodes over emulated links, with concurrent calls and heartbeats.
 //!
 //! `cargo bench -p orbweave-net --bench transfer -- [MODE]`
 //!
-//! Without a mode it runs six long links and fails if one stays below 60 % of its line rate.
+//! Without a mode, runs six high-latency links and fails if any stays below 60 % of its line rate.
 //! `RTT_MS MBIT_PER_S LOSS_PPM` runs one link. `relayed` compares a direct and a relayed path on loopback.
 
 use bytes::Bytes;
@@ -20,7 +20,7 @@ use std::time::{Duration, Instant};
 use tokio::time::{interval, sleep};
 
 const BLOB_BYTES: usize = 100_000_000;
-const SHARE_MIN: f64 = 0.6;
+const UTILIZATION_MIN: f64 = 0.6;
 const HEARTBEAT_PERIOD: Duration = Duration::from_millis(100);
 const CALL_PERIOD: Duration = Duration::from_millis(20);
 const IDLE_CALLS: usize = 5;
@@ -43,7 +43,7 @@ async fn main() -> ExitCode {
             .collect(),
         Ok(&[rtt_ms, mbit_per_s, loss_ppm]) if mbit_per_s > 0 => vec![(rtt_ms, mbit_per_s, loss_ppm)],
         _ if arguments == ["relayed"] => {
-            direct_and_relayed().await;
+            compare_direct_and_relayed().await;
             return ExitCode::SUCCESS;
         }
         _ => {
@@ -54,16 +54,16 @@ async fn main() -> ExitCode {
     println!("   RTT        line    loss     time   share  idle call  call p50  call p99  heartbeat gap");
     let mut code = ExitCode::SUCCESS;
     for (rtt_ms, mbit_per_s, loss_ppm) in links {
-        if long_link(rtt_ms, mbit_per_s, loss_ppm).await < SHARE_MIN {
-            eprintln!("below {:.0} % of the line rate", 100.0 * SHARE_MIN);
+        if measure_link(rtt_ms, mbit_per_s, loss_ppm).await < UTILIZATION_MIN {
+            eprintln!("below {:.0} % of the line rate", 100.0 * UTILIZATION_MIN);
             code = ExitCode::FAILURE;
         }
     }
     code
 }
 
-/// Prints one row, and returns the share of the line rate.
-async fn long_link(rtt_ms: u32, mbit_per_s: u32, loss_ppm: u32) -> f64 {
+/// Measures one link, prints its row, and returns the achieved fraction of the line rate.
+async fn measure_link(rtt_ms: u32, mbit_per_s: u32, loss_ppm: u32) -> f64 {
     let default = LinkLine {
         class: Some(Class::Wan),
         delay_ms: Some((rtt_ms / 2).into()),
@@ -75,35 +75,35 @@ async fn long_link(rtt_ms: u32, mbit_per_s: u32, loss_ppm: u32) -> f64 {
     let plan = Plan { default, ..Plan::default() };
     let (fetcher, provider) = (Node::start(1, &plan).await, Node::start(2, &plan).await);
     fetcher.link(&provider).await;
-    let hash = provider.net.add_blob(blob()).await.expect("a stored blob");
+    let hash = provider.net.add_blob(random_blob()).await.expect("a stored blob");
     let mut idle = Vec::new();
     for _ in 0..IDLE_CALLS {
-        idle.push(call(fetcher.net.clone(), provider.net.id()).await);
+        idle.push(time_call(fetcher.net.clone(), provider.net.id()).await);
     }
 
     // Heartbeats travel in the direction of the blob, and calls in both.
     let mut calls = Vec::new();
-    let beside = async {
+    let background_traffic = async {
         let (mut heartbeat_due, mut call_due) = (interval(HEARTBEAT_PERIOD), interval(CALL_PERIOD));
         loop {
             tokio::select! {
                 _ = heartbeat_due.tick() => {
                     assert!(provider.net.send_datagram(fetcher.net.id(), Bytes::from_static(&PAYLOAD)));
                 }
-                _ = call_due.tick() => calls.push(tokio::spawn(call(fetcher.net.clone(), provider.net.id()))),
+                _ = call_due.tick() => calls.push(tokio::spawn(time_call(fetcher.net.clone(), provider.net.id()))),
             }
         }
     };
     let time = tokio::select! {
         time = fetcher.fetch(hash, &provider) => time,
-        () = beside => unreachable!("the loop has no end"),
+        () = background_traffic => unreachable!("the loop never ends"),
     };
     let mut heartbeats = std::mem::take(&mut *fetcher.heartbeats.lock().expect("no panic"));
     heartbeats.push(Instant::now());
     let gap = heartbeats.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap_or(time);
     let mut calls = futures::future::try_join_all(calls).await.expect("completed calls");
 
-    let share = mbit_per_s_of(time) / f64::from(mbit_per_s);
+    let share = throughput_mbit_per_s(time) / f64::from(mbit_per_s);
     println!(
         "{rtt_ms:3} ms  {mbit_per_s:3} Mbit/s  {:4.1} %  {:5.1} s  {:4.1} %  {:6} ms  {:5} ms  {:5} ms  {:10} ms",
         f64::from(loss_ppm) / 1e4,
@@ -119,7 +119,7 @@ async fn long_link(rtt_ms: u32, mbit_per_s: u32, loss_ppm: u32) -> f64 {
     share
 }
 
-async fn direct_and_relayed() {
+async fn compare_direct_and_relayed() {
     let default = LinkLine {
         delay_ms: Some(0),
         jitter_ms: Some(0),
@@ -127,29 +127,31 @@ async fn direct_and_relayed() {
         loss_ppm: Some(0),
         ..LinkLine::default()
     };
-    let closed = LinkLine { between: vec![name(1), name(3)], contacts: Some(Vec::new()), ..default.clone() };
+    let closed =
+        LinkLine { between: vec![node_name(1), node_name(3)], contacts: Some(Vec::new()), ..default.clone() };
     let plan = Plan { default, links: vec![closed], ..Plan::default() };
     let (mut direct, mut relayed) = (Vec::new(), Vec::new());
     for _ in 0..RELAYED_ROUNDS {
         let nodes = [Node::start(1, &plan).await, Node::start(2, &plan).await, Node::start(3, &plan).await];
         for (node, (n, other)) in nodes.iter().flat_map(|node| (1..).zip(&nodes).map(move |o| (node, o))) {
             if node.net.id() != other.net.id() {
-                node.links.know(other.net.id(), Some(&name(n)), &other.address().addresses);
+                node.links.know(other.net.id(), Some(&node_name(n)), &other.address().addresses);
             }
         }
         let [a, b, c] = &nodes;
         a.link(b).await;
         c.link(b).await;
         a.link(c).await;
-        let hash = c.net.add_blob(blob()).await.expect("a stored blob");
+        let hash = c.net.add_blob(random_blob()).await.expect("a stored blob");
         direct.push(b.fetch(hash, c).await);
         relayed.push(a.fetch(hash, c).await);
-        assert!(b.net.paths().relayed_bytes >= BLOB_BYTES as u64, "the blob did not pass the relay");
+        assert!(b.net.paths().relayed_bytes >= BLOB_BYTES as u64, "the blob did not go through the relay");
         for node in nodes {
             node.net.shutdown().await;
         }
     }
-    let [direct, relayed] = [direct, relayed].map(|mut times| mbit_per_s_of(percentile(&mut times, 50)));
+    let [direct, relayed] =
+        [direct, relayed].map(|mut times| throughput_mbit_per_s(percentile(&mut times, 50)));
     println!("direct   {direct:6.0} Mbit/s");
     println!("relayed  {relayed:6.0} Mbit/s  {:.2}x", relayed / direct);
 }
@@ -157,7 +159,7 @@ async fn direct_and_relayed() {
 struct Node {
     net: Net,
     links: EmulatedLinks,
-    /// When each datagram arrived.
+    /// The arrival time of each datagram.
     heartbeats: Arc<Mutex<Vec<Instant>>>,
     _dir: tempfile::TempDir,
 }
@@ -166,7 +168,8 @@ impl Node {
     async fn start(n: u8, plan: &Plan) -> Self {
         let dir = tempfile::tempdir().expect("a directory");
         let secret = SecretKey::from_bytes([n; 32]);
-        let links = EmulatedLinks::new(Member { id: secret.node_id(), name: name(n) }, plan.clone(), Wall(0));
+        let links =
+            EmulatedLinks::new(Member { id: secret.node_id(), name: node_name(n) }, plan.clone(), Wall(0));
         let config = NetConfig {
             secret,
             mesh: MeshId([1; 32]),
@@ -175,7 +178,7 @@ impl Node {
             mdns: false,
             gossip: false,
             blob_dir: dir.path().to_owned(),
-            gate: Arc::new(Echo),
+            gate: Arc::new(EchoGate),
         };
         let mut options = Options::default();
         options.relay_bytes_per_s = Some(u64::MAX);
@@ -197,7 +200,7 @@ impl Node {
         PeerAddress { node: self.net.id(), addresses: vec![self.net.local_address().expect("an address")] }
     }
 
-    /// Dials until the link is up on both sides: a handshake on a lossy link can time out.
+    /// Dials until the link is up on both sides, because a handshake on a lossy link can time out.
     async fn link(&self, other: &Self) {
         let start = Instant::now();
         while !(self.net.is_up(other.net.id()) && other.net.is_up(self.net.id())) {
@@ -214,10 +217,10 @@ impl Node {
     }
 }
 
-/// Admits every node, serves every blob and echoes every call.
-struct Echo;
+/// A gate that admits every node, serves every blob and echoes every call.
+struct EchoGate;
 
-impl Gate for Echo {
+impl Gate for EchoGate {
     fn hello(&self) -> Vec<u8> {
         Vec::new()
     }
@@ -246,7 +249,7 @@ impl Gate for Echo {
     }
 }
 
-async fn call(net: Net, peer: NodeId) -> Duration {
+async fn time_call(net: Net, peer: NodeId) -> Duration {
     let start = Instant::now();
     let (mut send, mut recv) = net.open(peer, StreamKind::Invoke).await.expect("a stream");
     send.write_all(&PAYLOAD).await.expect("a written request");
@@ -255,16 +258,16 @@ async fn call(net: Net, peer: NodeId) -> Duration {
     start.elapsed()
 }
 
-fn name(n: u8) -> String {
+fn node_name(n: u8) -> String {
     format!("node-{n}")
 }
 
-fn blob() -> Bytes {
+fn random_blob() -> Bytes {
     let mut dice = Dice::new(1);
     (0..BLOB_BYTES / 8).flat_map(|_| dice.roll().to_le_bytes()).collect()
 }
 
-fn mbit_per_s_of(time: Duration) -> f64 {
+fn throughput_mbit_per_s(time: Duration) -> f64 {
     BLOB_BYTES as f64 * 8e-6 / time.as_secs_f64()
 }
 

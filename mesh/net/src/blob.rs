@@ -1,21 +1,20 @@
-//! Content by its BLAKE3 hash: kept by iroh-blobs, carried by our own streams.
+//! Blobs: content addressed by its BLAKE3 hash, stored by iroh-blobs and transferred over link streams.
 //!
-//! iroh-blobs speaks its verified protocol over anything that looks like a pair of
-//! streams; here these are streams of a link, so the key of whoever asks is known for
-//! every get. Only plain gets of one blob are served: a get of a hash sequence would
-//! hand out children that nobody was asked about.
+//! iroh-blobs runs its verified transfer protocol over any pair of streams. Using the streams of a link means
+//! that the requester's key is known for every request. Only requests for a single blob are served, because a
+//! request for a hash sequence would return child blobs without an access check.
 
+mod chunks;
 mod error;
-mod lasting;
-mod pieces;
 mod reclaim;
+mod reopening;
 mod sweeper;
 
-pub use pieces::BlobPieces;
+pub use chunks::BlobPieces;
 
-use crate::counters::{Counts, count};
+use crate::counters::{AtomicCounters, increment};
 use crate::limit::{BLOB_FETCHES_MAX, BLOB_SERVE_DEADLINE, BLOB_SERVES_MAX, BLOB_STALL_MAX};
-use crate::link::{Link, open_on};
+use crate::link::{Link, open_stream};
 use crate::{FetchError, Gate, NetError, RecvStream, SendStream, StreamKind};
 use bytes::{Bytes, BytesMut};
 use error::{ServeError, StoreError};
@@ -31,9 +30,9 @@ use iroh_blobs::provider::events::EventSender;
 use iroh_blobs::store::fs::FsStore;
 use iroh_blobs::store::fs::options::Options;
 use iroh_blobs::{HashAndFormat, get, provider};
-use lasting::LastingStore;
 use orbweave_model::{Hash, NodeId};
 use reclaim::{Integrity, LastUses};
+use reopening::ReopeningStore;
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
@@ -43,28 +42,29 @@ use tokio::sync::Semaphore;
 use tokio::time::timeout;
 use tracing::debug;
 
-/// Bulk yields to calls and reconciliation on the same link.
+/// Stream priority of blob transfers, which yield to calls and reconciliation on the same link.
 const BLOB_PRIORITY: i32 = -1;
-/// The most that one read is trusted to be given a buffer for at once.
+/// Maximum buffer size that one read allocates before the data arrives.
 const READ_BYTES_MAX: usize = 64 * 1024;
 
-/// The node's blobs.
+/// The node's blob store, which also serves blobs to peers and fetches them.
 pub(crate) struct BlobStore {
-    store: LastingStore,
+    store: ReopeningStore,
     options: Options,
     last_uses: LastUses,
     integrity: Arc<Integrity>,
-    counts: Arc<Counts>,
-    serves: Semaphore,
-    fetches: Semaphore,
-    /// One fetch a blob: whoever comes second finds it done.
-    under_way: Mutex<BTreeMap<Hash, Weak<tokio::sync::Mutex<()>>>>,
+    counts: Arc<AtomicCounters>,
+    serve_permits: Semaphore,
+    fetch_permits: Semaphore,
+    /// Per-blob locks that allow one fetch of a blob at a time. A second caller waits, and then finds the
+    /// blob complete.
+    blob_locks: Mutex<BTreeMap<Hash, Weak<tokio::sync::Mutex<()>>>>,
 }
 
 impl BlobStore {
-    pub(crate) async fn open(dir: &Path, counts: Arc<Counts>) -> Result<Self, NetError> {
-        let (store, options) = (LastingStore::open(dir).await?, Options::new(dir));
-        // Imports that a crash interrupted.
+    pub(crate) async fn open(dir: &Path, counts: Arc<AtomicCounters>) -> Result<Self, NetError> {
+        let (store, options) = (ReopeningStore::open(dir).await?, Options::new(dir));
+        // Remove the temporary files of imports that a crash interrupted.
         for entry in std::fs::read_dir(&options.path.temp_path).into_iter().flatten().flatten() {
             let _ = std::fs::remove_file(entry.path());
         }
@@ -74,16 +74,16 @@ impl BlobStore {
             last_uses: LastUses::default(),
             integrity: Arc::default(),
             counts,
-            serves: Semaphore::new(BLOB_SERVES_MAX),
-            fetches: Semaphore::new(BLOB_FETCHES_MAX),
-            under_way: Mutex::default(),
+            serve_permits: Semaphore::new(BLOB_SERVES_MAX),
+            fetch_permits: Semaphore::new(BLOB_FETCHES_MAX),
+            blob_locks: Mutex::default(),
         })
     }
 
     pub(crate) async fn add(&self, bytes: Bytes) -> Result<Hash, NetError> {
         // This reopens a failed store and deletes a damaged copy.
         self.has(Hash::of(&bytes)).await?;
-        let store = self.store.now();
+        let store = self.store.current();
         let added = store.blobs().add_bytes(bytes).temp_tag().await;
         let tag = added.map_err(|e| NetError::Blobs(e.to_string()))?;
         let hash = Hash(*tag.hash().as_bytes());
@@ -91,16 +91,16 @@ impl BlobStore {
         Ok(hash)
     }
 
-    /// A complete blob outlives a power cut from now on. The store itself syncs its index alone,
-    /// which holds small blobs; larger ones are files.
+    /// Syncs a complete blob to disk, so that it survives a power failure. The store itself syncs only its
+    /// index, which holds small blobs; larger blobs are separate files.
     async fn make_durable(&self, store: &FsStore, hash: Hash) -> Result<(), StoreError> {
         self.touch(hash).await;
         self.integrity.mark_verified(hash);
         let paths = &self.options.path;
-        let (data, proof) = (paths.data_path(&native(hash)), paths.outboard_path(&native(hash)));
-        let folder = paths.data_path.clone();
+        let (data, proof) = (paths.data_path(&to_iroh_hash(hash)), paths.outboard_path(&to_iroh_hash(hash)));
+        let dir = paths.data_path.clone();
         let sync = move || {
-            for path in [data, proof, folder] {
+            for path in [data, proof, dir] {
                 match File::open(&path) {
                     Ok(file) => file.sync_all()?,
                     Err(error) if error.kind() == io::ErrorKind::NotFound => {}
@@ -119,7 +119,7 @@ impl BlobStore {
         if !self.is_complete(hash).await? {
             return Ok(None);
         }
-        let error = match self.store.now().blobs().get_bytes(native(hash)).await {
+        let error = match self.store.current().blobs().get_bytes(to_iroh_hash(hash)).await {
             Ok(bytes) => return Ok(Some(bytes)),
             Err(error) => NetError::Blobs(error.to_string()),
         };
@@ -127,32 +127,35 @@ impl BlobStore {
         if self.has(hash).await? { Err(error) } else { Ok(None) }
     }
 
-    /// Whether a blob is complete and intact. It is verified once after a start, and again after a failed read.
+    /// Returns whether a blob is complete and intact. A blob is verified once after startup, and again after
+    /// a failed read.
     pub(crate) async fn has(&self, hash: Hash) -> Result<bool, StoreError> {
         self.touch(hash).await;
         let is_complete = self.is_complete(hash).await?;
         if !is_complete || self.integrity.is_verified(hash) {
             return Ok(is_complete);
         }
-        let turn = self.turn(hash);
-        let _turn = turn.lock().await;
+        let lock = self.blob_lock(hash);
+        let _guard = lock.lock().await;
         self.verify(hash).await
     }
 
     async fn is_complete(&self, hash: Hash) -> Result<bool, StoreError> {
-        Ok(matches!(self.store.status(native(hash)).await?, BlobStatus::Complete { .. }))
+        Ok(matches!(self.store.status(to_iroh_hash(hash)).await?, BlobStatus::Complete { .. }))
     }
 
     pub(crate) async fn close(&self) {
-        if let Err(error) = self.store.now().shutdown().await {
-            debug!(%error, "the blob store did not close in order");
+        if let Err(error) = self.store.current().shutdown().await {
+            debug!(%error, "the blob store did not shut down cleanly");
         }
     }
 
-    /// Answers one request of a peer.
+    /// Serves one blob request from a peer.
     pub(crate) async fn serve(&self, link: &Link, gate: &dyn Gate, mut send: SendStream, recv: RecvStream) {
-        let (Ok(_any), Ok(_peer)) = (self.serves.try_acquire(), link.blob_serves.try_acquire()) else {
-            send.reset(code(ERR_LIMIT));
+        let (Ok(_global_permit), Ok(_peer_permit)) =
+            (self.serve_permits.try_acquire(), link.blob_serves.try_acquire())
+        else {
+            send.reset(to_stream_code(ERR_LIMIT));
             return;
         };
         send.set_priority(BLOB_PRIORITY);
@@ -160,9 +163,9 @@ impl BlobStore {
         match timeout(BLOB_SERVE_DEADLINE, self.serve_request(link, gate, send, recv)).await {
             Ok(Ok(())) => {}
             Ok(Err(error)) => {
-                debug!(peer = %peer.short(), error = error.to_string(), "a blob was not served")
+                debug!(peer = %peer.short(), error = error.to_string(), "failed to serve a blob")
             }
-            Err(_) => debug!(peer = %peer.short(), "serving a blob took too long"),
+            Err(_) => debug!(peer = %peer.short(), "timed out serving a blob"),
         }
     }
 
@@ -173,7 +176,7 @@ impl BlobStore {
         mut send: SendStream,
         mut recv: RecvStream,
     ) -> Result<(), ServeError> {
-        let read = timeout(BLOB_STALL_MAX, Request::read_async(&mut Received(&mut recv))).await;
+        let read = timeout(BLOB_STALL_MAX, Request::read_async(&mut RecvAdapter(&mut recv))).await;
         let (request, _) =
             read.map_err(|_| ServeError::NoRequest)?.map_err(|e| ServeError::Transfer(e.to_string()))?;
         let (hash, request) = match request {
@@ -183,30 +186,30 @@ impl BlobStore {
                 (Hash(*request.hash.as_bytes()), request)
             }
             _ => {
-                count(&self.counts.blobs_denied);
-                send.reset(code(ERR_PERMISSION));
+                increment(&self.counts.blobs_denied);
+                send.reset(to_stream_code(ERR_PERMISSION));
                 return Err(ServeError::Denied);
             }
         };
         let is_complete = self.is_complete(hash).await?;
         let id = link.connection.stable_id() as u64;
-        let pair = provider::StreamPair::new(id, Received(recv), Sent(send), EventSender::DEFAULT);
-        let served = provider::handle_get(pair, (*self.store.now()).clone(), request).await;
+        let pair = provider::StreamPair::new(id, RecvAdapter(recv), SendAdapter(send), EventSender::DEFAULT);
+        let served = provider::handle_get(pair, (*self.store.current()).clone(), request).await;
         if served.is_err() && is_complete {
             self.integrity.mark_suspect(hash);
         }
         served.map_err(|e| ServeError::Transfer(format!("{e:#}")))
     }
 
-    /// Tries the providers in turn until the blob is complete.
+    /// Fetches a blob, trying the providers in order until it is complete.
     pub(crate) async fn fetch(
         &self,
         hash: Hash,
         size_max: u64,
         providers: Vec<(NodeId, Option<Arc<Link>>)>,
     ) -> Result<(), FetchError> {
-        let turn = self.turn(hash);
-        let _turn = turn.lock().await;
+        let lock = self.blob_lock(hash);
+        let _guard = lock.lock().await;
         self.touch(hash).await;
         if self.verify(hash).await? {
             return Ok(());
@@ -217,18 +220,19 @@ impl BlobStore {
                 tried.push((node, "no link".to_owned()));
                 continue;
             };
-            // Who waits for a slow peer keeps no place from others.
-            let (_share, _place) = match link.blob_fetches.acquire().await {
-                Ok(share) => (share, self.fetches.acquire().await),
+            // Acquire the per-peer permit first, so that waiting for a slow peer does not hold a global
+            // permit.
+            let (_peer_permit, _global_permit) = match link.blob_fetches.acquire().await {
+                Ok(peer_permit) => (peer_permit, self.fetch_permits.acquire().await),
                 Err(e) => return Err(FetchError::Store(e.to_string())),
             };
-            let store = self.store.now();
+            let store = self.store.current();
             match self.fetch_from(&store, &link, hash, size_max).await {
                 Ok(()) => return Ok(self.make_durable(&store, hash).await?),
-                Err(OneProvider::TooLarge(size)) => {
+                Err(ProviderError::TooLarge(size)) => {
                     return Err(FetchError::TooLarge { hash, size, max: size_max });
                 }
-                Err(OneProvider::Failed(why)) => tried.push((node, why)),
+                Err(ProviderError::Failed(reason)) => tried.push((node, reason)),
             }
         }
         Err(FetchError::NoProvider { hash, tried })
@@ -240,84 +244,85 @@ impl BlobStore {
         link: &Link,
         hash: Hash,
         size_max: u64,
-    ) -> Result<(), OneProvider> {
-        let size = timeout(BLOB_STALL_MAX, verified_size(link, hash)).await.map_err(|_| stalled())??;
+    ) -> Result<(), ProviderError> {
+        let size = timeout(BLOB_STALL_MAX, verified_size(link, hash)).await.map_err(|_| stall_error())??;
         if size > size_max {
-            return Err(OneProvider::TooLarge(size));
+            return Err(ProviderError::TooLarge(size));
         }
-        let (send, recv) = open_on(link, StreamKind::Blob).await.map_err(failed)?;
+        let (send, recv) = open_stream(link, StreamKind::Blob).await.map_err(provider_error)?;
         let id = link.connection.stable_id() as u64;
-        let pair = get::StreamPair::new(id, Received(recv), Sent(send));
-        let progress = store.remote().fetch(pair, HashAndFormat::raw(native(hash))).stream();
+        let pair = get::StreamPair::new(id, RecvAdapter(recv), SendAdapter(send));
+        let progress = store.remote().fetch(pair, HashAndFormat::raw(to_iroh_hash(hash))).stream();
         let mut progress = std::pin::pin!(progress);
         loop {
-            match timeout(BLOB_STALL_MAX, progress.next()).await.map_err(|_| stalled())? {
+            match timeout(BLOB_STALL_MAX, progress.next()).await.map_err(|_| stall_error())? {
                 Some(GetProgressItem::Progress(_)) => {}
                 Some(GetProgressItem::Done(_)) => break,
-                Some(GetProgressItem::Error(error)) => return Err(failed(format!("{error:#}"))),
-                None => return Err(failed("the transfer ended without a result")),
+                Some(GetProgressItem::Error(error)) => return Err(provider_error(format!("{error:#}"))),
+                None => return Err(provider_error("the transfer ended without a result")),
             }
         }
         match self.is_complete(hash).await {
             Ok(true) => Ok(()),
-            Ok(false) => Err(failed("the provider has only a part of it")),
-            Err(why) => Err(failed(why)),
+            Ok(false) => Err(provider_error("the provider has only part of the blob")),
+            Err(reason) => Err(provider_error(reason)),
         }
     }
 
-    /// The blobs that are being fetched or verified.
-    fn fetching(&self) -> Vec<Hash> {
-        let under_way = self.under_way.lock().unwrap_or_else(PoisonError::into_inner);
-        under_way.iter().filter(|(_, turn)| turn.strong_count() > 0).map(|(hash, _)| *hash).collect()
+    /// Returns the blobs that are being fetched or verified.
+    fn locked_blobs(&self) -> Vec<Hash> {
+        let blob_locks = self.blob_locks.lock().unwrap_or_else(PoisonError::into_inner);
+        blob_locks.iter().filter(|(_, lock)| lock.strong_count() > 0).map(|(hash, _)| *hash).collect()
     }
 
-    /// The lock of this blob's fetch and verification.
-    fn turn(&self, hash: Hash) -> Arc<tokio::sync::Mutex<()>> {
-        let mut under_way = self.under_way.lock().unwrap_or_else(PoisonError::into_inner);
-        under_way.retain(|_, turn| turn.strong_count() > 0);
-        if let Some(turn) = under_way.get(&hash).and_then(Weak::upgrade) {
-            return turn;
+    /// Returns the lock that serializes fetching and verifying this blob.
+    fn blob_lock(&self, hash: Hash) -> Arc<tokio::sync::Mutex<()>> {
+        let mut blob_locks = self.blob_locks.lock().unwrap_or_else(PoisonError::into_inner);
+        blob_locks.retain(|_, lock| lock.strong_count() > 0);
+        if let Some(lock) = blob_locks.get(&hash).and_then(Weak::upgrade) {
+            return lock;
         }
-        let turn = Arc::default();
-        under_way.insert(hash, Arc::downgrade(&turn));
-        turn
+        let lock = Arc::default();
+        blob_locks.insert(hash, Arc::downgrade(&lock));
+        lock
     }
 }
 
-/// Why one provider did not deliver.
-enum OneProvider {
-    /// Verified: no other provider has it smaller.
+/// The reason why fetching a blob from one provider failed.
+enum ProviderError {
+    /// The blob's verified size exceeds the limit, so trying other providers is pointless.
     TooLarge(u64),
     Failed(String),
 }
 
-fn failed(why: impl std::fmt::Display) -> OneProvider {
-    OneProvider::Failed(why.to_string())
+fn provider_error(reason: impl std::fmt::Display) -> ProviderError {
+    ProviderError::Failed(reason.to_string())
 }
 
-fn stalled() -> OneProvider {
-    failed(format!("nothing came for {} s", BLOB_STALL_MAX.as_secs()))
+fn stall_error() -> ProviderError {
+    provider_error(format!("received no data for {} s", BLOB_STALL_MAX.as_secs()))
 }
 
-/// Asks for the last chunk, whose proof also proves the size.
-async fn verified_size(link: &Link, hash: Hash) -> Result<u64, OneProvider> {
-    let (send, recv) = open_on(link, StreamKind::Blob).await.map_err(failed)?;
-    let request = GetRequest::new(native(hash), ChunkRangesSeq::from_ranges([ChunkRanges::last_chunk()]));
-    let pair = get::StreamPair::new(0, Received(recv), Sent(send));
+/// Returns the blob's verified size by requesting its last chunk, whose proof also proves the size.
+async fn verified_size(link: &Link, hash: Hash) -> Result<u64, ProviderError> {
+    let (send, recv) = open_stream(link, StreamKind::Blob).await.map_err(provider_error)?;
+    let request =
+        GetRequest::new(to_iroh_hash(hash), ChunkRangesSeq::from_ranges([ChunkRanges::last_chunk()]));
+    let pair = get::StreamPair::new(0, RecvAdapter(recv), SendAdapter(send));
     let connected = AtConnected::new(pair.t0, pair.recv, pair.send, request, Default::default());
-    let ConnectedNext::StartRoot(root) = connected.next().await.map_err(failed)? else {
-        return Err(failed("the answer does not begin with the blob"));
+    let ConnectedNext::StartRoot(root) = connected.next().await.map_err(provider_error)? else {
+        return Err(provider_error("the response does not start with the requested blob"));
     };
-    let (mut content, size) = root.next().next().await.map_err(failed)?;
+    let (mut content, size) = root.next().next().await.map_err(provider_error)?;
     loop {
         match content.next().await {
             BlobContentNext::More((next, item)) => {
-                item.map_err(failed)?;
+                item.map_err(provider_error)?;
                 content = next;
             }
             BlobContentNext::Done(end) => {
                 if let EndBlobNext::Closing(closing) = end.next() {
-                    closing.next().await.map_err(failed)?;
+                    closing.next().await.map_err(provider_error)?;
                 }
                 return Ok(size);
             }
@@ -325,20 +330,21 @@ async fn verified_size(link: &Link, hash: Hash) -> Result<u64, OneProvider> {
     }
 }
 
-fn native(hash: Hash) -> iroh_blobs::Hash {
+fn to_iroh_hash(hash: Hash) -> iroh_blobs::Hash {
     iroh_blobs::Hash::from_bytes(hash.0)
 }
 
-/// Their codes are varints, ours 32 bits wide; theirs are below ten.
-fn code(code: VarInt) -> u32 {
+/// Converts an iroh-blobs error code, a varint, to a 32-bit stream error code. The codes in use are below
+/// ten.
+fn to_stream_code(code: VarInt) -> u32 {
     u32::try_from(u64::from(code)).unwrap_or(u32::MAX)
 }
 
-/// Our sending half as iroh-blobs wants it.
+/// Adapts a [`SendStream`] to the stream trait of iroh-blobs.
 #[derive(Debug)]
-struct Sent(SendStream);
+struct SendAdapter(SendStream);
 
-impl iroh_blobs::util::SendStream for Sent {
+impl iroh_blobs::util::SendStream for SendAdapter {
     async fn send_bytes(&mut self, bytes: Bytes) -> io::Result<()> {
         self.0.write_chunk(bytes).await
     }
@@ -352,7 +358,7 @@ impl iroh_blobs::util::SendStream for Sent {
     }
 
     fn reset(&mut self, reason: VarInt) -> io::Result<()> {
-        self.0.reset(code(reason));
+        self.0.reset(to_stream_code(reason));
         Ok(())
     }
 
@@ -365,13 +371,13 @@ impl iroh_blobs::util::SendStream for Sent {
     }
 }
 
-/// Our receiving half as iroh-blobs wants it.
+/// Adapts a [`RecvStream`] to the stream trait of iroh-blobs.
 #[derive(Debug)]
-struct Received<R>(R);
+struct RecvAdapter<R>(R);
 
-impl<R: std::borrow::BorrowMut<RecvStream> + Send> iroh_blobs::util::RecvStream for Received<R> {
+impl<R: std::borrow::BorrowMut<RecvStream> + Send> iroh_blobs::util::RecvStream for RecvAdapter<R> {
     async fn recv_bytes(&mut self, len: usize) -> io::Result<Bytes> {
-        // The length may be a peer's word: the buffer grows with what really came.
+        // The length may come from the peer, so the buffer grows only with the data actually received.
         let mut buffer = BytesMut::with_capacity(len.min(READ_BYTES_MAX));
         while buffer.len() < len {
             match self.0.borrow_mut().read_chunk(len - buffer.len()).await? {
@@ -387,7 +393,9 @@ impl<R: std::borrow::BorrowMut<RecvStream> + Send> iroh_blobs::util::RecvStream 
         match bytes.len() {
             n if n == len => Ok(bytes),
             0 => Err(io::Error::new(io::ErrorKind::UnexpectedEof, "the stream ended")),
-            _ => Err(io::Error::new(io::ErrorKind::InvalidData, "the stream ended within a message")),
+            _ => {
+                Err(io::Error::new(io::ErrorKind::InvalidData, "the stream ended in the middle of a message"))
+            }
         }
     }
 
@@ -396,7 +404,7 @@ impl<R: std::borrow::BorrowMut<RecvStream> + Send> iroh_blobs::util::RecvStream 
     }
 
     fn stop(&mut self, reason: VarInt) -> io::Result<()> {
-        self.0.borrow_mut().stop(code(reason));
+        self.0.borrow_mut().stop(to_stream_code(reason));
         Ok(())
     }
 

@@ -19,15 +19,15 @@ pub(crate) fn configure(transport: &mut quinn::TransportConfig) {
 
 fn configure_with(transport: &mut quinn::TransportConfig, first_drain: Instant) {
     transport
-        .congestion_controller_factory(Arc::new(Factory { first_drain }))
+        .congestion_controller_factory(Arc::new(BdpControllerFactory { first_drain }))
         .stream_receive_window(STREAM_WINDOW_BYTES.into())
         .send_window(SEND_WINDOW_BYTES);
 }
 
-/// Restarts the controller, because the connection uses another path or a dead path works again.
+/// Restarts the congestion controller after the connection has switched paths or a failed path has recovered.
 ///
-/// New packets may leave immediately, whatever is still in flight on the old path. This does not
-/// wake the connection: send something afterwards.
+/// New packets may be sent immediately, regardless of the bytes still in flight on the old path. This does
+/// not wake the connection, so send something afterwards.
 pub(crate) fn on_path_change(connection: &quinn::Connection) {
     restart(connection.congestion_state());
 }
@@ -39,12 +39,13 @@ fn restart(clone: Box<dyn Controller>) {
     }
 }
 
-struct Factory {
-    /// Aligned with the wall clock, so that flows which share a bottleneck drain it together.
+struct BdpControllerFactory {
+    /// The time of the first periodic drain. It is aligned with the wall clock, so that flows which share a
+    /// bottleneck drain it together.
     first_drain: Instant,
 }
 
-impl ControllerFactory for Factory {
+impl ControllerFactory for BdpControllerFactory {
     fn build(self: Arc<Self>, now: Instant, mtu: u16) -> Box<dyn Controller> {
         Box::new(BdpController::new(now, mtu.into(), self.first_drain))
     }

@@ -1,11 +1,11 @@
-//! What went over the wire, and what was dropped because somebody was slower.
+//! Counters of network traffic, and of traffic dropped or refused under load.
 
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll, ready};
 
-/// Totals since the start of this [`crate::Net`].
+/// Cumulative traffic counters since this [`crate::Net`] started.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Counters {
     /// UDP payload bytes sent on links.
@@ -16,23 +16,23 @@ pub struct Counters {
     pub libp2p_sent_bytes: u64,
     /// TCP payload bytes that libp2p received.
     pub libp2p_received_bytes: u64,
-    /// Datagrams that the node was too slow for, or that were too long.
+    /// Datagrams dropped because the node could not keep up, or because they were too long.
     pub datagrams_dropped: u64,
-    /// Gossip that was too long, or too much.
+    /// Gossip messages dropped because they were too long or a queue was full.
     pub gossip_dropped: u64,
-    /// Handshakes refused because too many were under way.
+    /// Incoming handshakes refused because too many were in progress.
     pub handshakes_refused: u64,
-    /// Dials not begun because too many were under way.
+    /// Dials skipped because too many were in progress.
     pub dials_dropped: u64,
-    /// Streams that were ended because their kind is unknown or came too late.
+    /// Incoming streams reset because their kind was unknown or did not arrive in time.
     pub streams_refused: u64,
     /// Blob requests denied by [`crate::Gate::may_get`].
     pub blobs_denied: u64,
 }
 
-/// The cells behind [`Counters`].
+/// The atomic counters behind [`Counters`].
 #[derive(Debug, Default)]
-pub(crate) struct Counts {
+pub(crate) struct AtomicCounters {
     pub(crate) libp2p_sent: AtomicU64,
     pub(crate) libp2p_received: AtomicU64,
     pub(crate) datagrams_dropped: AtomicU64,
@@ -43,13 +43,13 @@ pub(crate) struct Counts {
     pub(crate) blobs_denied: AtomicU64,
 }
 
-pub(crate) fn count(cell: &AtomicU64) {
-    cell.fetch_add(1, Ordering::Relaxed);
+pub(crate) fn increment(counter: &AtomicU64) {
+    counter.fetch_add(1, Ordering::Relaxed);
 }
 
-impl Counts {
+impl AtomicCounters {
     pub(crate) fn snapshot(&self, (sent, received): (u64, u64)) -> Counters {
-        let get = |cell: &AtomicU64| cell.load(Ordering::Relaxed);
+        let get = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         Counters {
             quinn_sent_bytes: sent,
             quinn_received_bytes: received,
@@ -66,22 +66,22 @@ impl Counts {
 }
 
 /// A libp2p transport stream whose bytes are counted.
-pub(crate) struct Counted<S> {
+pub(crate) struct CountedStream<S> {
     inner: S,
-    counts: Arc<Counts>,
+    counts: Arc<AtomicCounters>,
 }
 
-impl<S> Counted<S> {
-    pub(crate) fn new(inner: S, counts: Arc<Counts>) -> Self {
+impl<S> CountedStream<S> {
+    pub(crate) fn new(inner: S, counts: Arc<AtomicCounters>) -> Self {
         Self { inner, counts }
     }
 
-    fn add(cell: &AtomicU64, bytes: usize) {
-        cell.fetch_add(bytes as u64, Ordering::Relaxed);
+    fn add(counter: &AtomicU64, bytes: usize) {
+        counter.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 }
 
-impl<S: futures::AsyncRead + Unpin> futures::AsyncRead for Counted<S> {
+impl<S: futures::AsyncRead + Unpin> futures::AsyncRead for CountedStream<S> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -93,7 +93,7 @@ impl<S: futures::AsyncRead + Unpin> futures::AsyncRead for Counted<S> {
     }
 }
 
-impl<S: futures::AsyncWrite + Unpin> futures::AsyncWrite for Counted<S> {
+impl<S: futures::AsyncWrite + Unpin> futures::AsyncWrite for CountedStream<S> {
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,

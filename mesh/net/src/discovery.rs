@@ -1,22 +1,22 @@
-//! libp2p in a task of its own: it finds peers and spreads gossip, and carries no bulk.
+//! Runs libp2p in its own task, for peer discovery and gossip. It carries no bulk data.
 //!
-//! Its allow-list holds exactly the peers that are linked over quinn, so nobody speaks to
-//! it before admission. Whoever dialled the link also dials libp2p, at the same port. A peer that
-//! libp2p does not reach gets this node's gossip over its link.
+//! The allow-list contains exactly the peers that have a QUIC link, so no peer can use libp2p before
+//! admission. The side that dialled the link also dials libp2p, on the same port. A peer that libp2p cannot
+//! reach receives this node's gossip over its link.
 
 mod behaviour;
 mod routing;
 
-use crate::counters::{Counts, count};
+use crate::counters::{AtomicCounters, increment};
 use crate::limit::{
     DISCOVERY_COMMANDS_MAX, FOUND_AGAIN, FOUND_MAX, GOSSIP_BYTES_MAX, PUBLISH_QUEUE_MAX, PUSH_DEADLINE,
     SHUTDOWN_GRACE,
 };
 use crate::link::Link;
-use crate::peer_id::{address_of, keypair, multiaddr_of, node_of_peer, peer_of_node};
+use crate::peer_id::{keypair, to_multiaddr, to_node_id, to_peer_id, to_socket_addr};
 use crate::stream::PUSH_KIND;
 use crate::{NetConfig, NetError, NetEvent, PeerAddress};
-use behaviour::{Behaviour, BehaviourEvent, Names};
+use behaviour::{Behaviour, BehaviourEvent, ProtocolNames};
 use bytes::Bytes;
 use futures::StreamExt;
 use libp2p::gossipsub::{self, IdentTopic, MessageAcceptance};
@@ -39,114 +39,116 @@ use tokio::time::{Instant, MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
-/// How often the task looks whether a dial or a walk is due.
-const TICK: Duration = Duration::from_secs(1);
-/// Whoever was dialled leaves the first try to the dialler.
-const ACCEPTOR_DIALS_AFTER: Duration = Duration::from_secs(10);
-/// Between two dials of one peer, doubled each time.
-const REDIAL: Backoff = Backoff { first: Duration::from_secs(1), longest: Duration::from_secs(300) };
-/// Between two walks through the routing tables, doubled each time.
-const WALK: Backoff = Backoff { first: Duration::from_secs(5), longest: Duration::from_secs(300) };
+/// Interval at which the task checks whether a dial or a Kademlia query is due.
+const TICK_INTERVAL: Duration = Duration::from_secs(1);
+/// Delay before the side that accepted the link dials libp2p. It leaves the first attempt to the dialler.
+const ACCEPTOR_DIAL_DELAY: Duration = Duration::from_secs(10);
+/// Initial delay between two dials of one peer. It doubles after each dial.
+const REDIAL: Backoff = Backoff { initial: Duration::from_secs(1), max: Duration::from_secs(300) };
+/// Initial interval between two Kademlia queries for peers. It doubles after each query.
+const WALK: Backoff = Backoff { initial: Duration::from_secs(5), max: Duration::from_secs(300) };
 
 enum Command {
-    Admit { link: Arc<Link>, takes_pushes: bool },
+    Admit { link: Arc<Link>, accepts_pushes: bool },
     Reconnect { node: NodeId, address: Option<SocketAddr> },
     Withdraw { node: NodeId },
 }
 
-/// How the rest of the crate reaches the task.
+/// A handle to the discovery task.
 pub(crate) struct Handle {
     commands: mpsc::Sender<Command>,
     publish: mpsc::Sender<Bytes>,
-    counts: Arc<Counts>,
+    counts: Arc<AtomicCounters>,
     task: Mutex<Option<JoinHandle<()>>>,
 }
 
 impl Handle {
-    /// Lets a peer in that was admitted on its link.
-    pub(crate) async fn admit(&self, link: Arc<Link>, takes_pushes: bool) {
-        let _ = self.commands.send(Command::Admit { link, takes_pushes }).await;
+    /// Adds a peer that was admitted on its link to libp2p's allow-list.
+    pub(crate) async fn admit(&self, link: Arc<Link>, accepts_pushes: bool) {
+        let _ = self.commands.send(Command::Admit { link, accepts_pushes }).await;
     }
 
-    /// The link to a peer changed its path. The TCP connection beside it may be dead without knowing.
+    /// Reconnects libp2p after the link to a peer changed its path, because the TCP connection may have
+    /// failed silently.
     pub(crate) fn reconnect(&self, node: NodeId, address: Option<SocketAddr>) {
         let _ = self.commands.try_send(Command::Reconnect { node, address });
     }
 
-    /// Turns a peer out whose link is gone.
+    /// Removes a peer whose link is down from the allow-list and the routing table.
     pub(crate) async fn withdraw(&self, node: NodeId) {
         let _ = self.commands.send(Command::Withdraw { node }).await;
     }
 
     pub(crate) fn publish(&self, bytes: Bytes) {
         if bytes.len() > GOSSIP_BYTES_MAX || self.publish.try_send(bytes).is_err() {
-            count(&self.counts.gossip_dropped);
+            increment(&self.counts.gossip_dropped);
         }
     }
 
-    /// Waits for the end of the task, whose token was cancelled.
-    pub(crate) async fn stopped(&self) {
+    /// Waits for the task to exit after its token has been cancelled.
+    pub(crate) async fn wait_stopped(&self) {
         if let Some(task) = self.task.lock().await.take() {
             let _ = tokio::time::timeout(SHUTDOWN_GRACE, task).await;
         }
     }
 }
 
-/// An admitted peer, and when to dial it next if libp2p is not connected to it.
-struct Wanted {
+/// An admitted peer, with the time of the next dial if libp2p is not connected to it.
+struct AdmittedPeer {
     peer: PeerId,
-    /// `None` while the link is relayed or tunnelled.
+    /// The peer's listen address. `None` while the link is relayed or tunnelled.
     address: Option<SocketAddr>,
-    /// Its link, if it takes gossip that way.
+    /// The link to the peer, if the peer accepts gossip pushed over it.
     push_link: Option<Arc<Link>>,
-    pause: Duration,
-    next: Instant,
+    redial_delay: Duration,
+    next_dial: Instant,
 }
 
-/// Set up and listening, not yet running.
+/// The state of the discovery task. It listens once created, and runs once spawned.
 pub(crate) struct Discovery {
     swarm: Swarm<Behaviour>,
     topic: IdentTopic,
-    identify: String,
+    identify_protocol: String,
     events: mpsc::Sender<NetEvent>,
-    counts: Arc<Counts>,
+    counts: Arc<AtomicCounters>,
     stop: CancellationToken,
-    wanted: BTreeMap<NodeId, Wanted>,
-    found: BTreeMap<NodeId, (Vec<SocketAddr>, Instant)>,
-    walk_next: Instant,
-    walk_pause: Duration,
+    admitted: BTreeMap<NodeId, AdmittedPeer>,
+    reported_addresses: BTreeMap<NodeId, (Vec<SocketAddr>, Instant)>,
+    next_query: Instant,
+    query_interval: Duration,
 }
 
 impl Discovery {
-    /// Listens on TCP at `address`, which quinn holds on UDP. TLS connections there go to `tunnels`.
+    /// Listens on TCP at `address`, where quinn listens on UDP. Incoming TLS connections are passed to
+    /// `tunnels`.
     pub(crate) fn new(
         config: &NetConfig,
         address: SocketAddr,
         (events, tunnels): (mpsc::Sender<NetEvent>, mpsc::Sender<TcpStream>),
-        counts: Arc<Counts>,
+        counts: Arc<AtomicCounters>,
         stop: CancellationToken,
     ) -> Result<Self, NetError> {
-        let names = Names::of(&config.mesh, &config.zone);
+        let names = ProtocolNames::new(&config.mesh, &config.zone);
         let key = keypair(&config.secret).map_err(behaviour::setup_error)?;
         let mut swarm =
-            behaviour::swarm(&key, &names, Arc::clone(&counts), tunnels, config.mdns, config.gossip)?;
-        // libp2p's IPv6 sockets take no IPv4.
+            behaviour::build_swarm(&key, &names, Arc::clone(&counts), tunnels, config.mdns, config.gossip)?;
+        // libp2p's IPv6 sockets do not accept IPv4.
         let ipv4 = SocketAddr::from((Ipv4Addr::UNSPECIFIED, address.port()));
         for address in [address].into_iter().chain((address.ip() == Ipv6Addr::UNSPECIFIED).then_some(ipv4)) {
-            let failed = |error| NetError::Listen { address, transport: "tcp", source: reason(&error) };
-            swarm.listen_on(multiaddr_of(address)).map_err(failed)?;
+            let failed = |error| NetError::Listen { address, transport: "tcp", source: listen_error(&error) };
+            swarm.listen_on(to_multiaddr(address)).map_err(failed)?;
         }
         Ok(Self {
             swarm,
             topic: names.topic,
-            identify: names.identify,
+            identify_protocol: names.identify,
             events,
             counts,
             stop,
-            wanted: BTreeMap::new(),
-            found: BTreeMap::new(),
-            walk_next: Instant::now() + WALK.first,
-            walk_pause: WALK.first,
+            admitted: BTreeMap::new(),
+            reported_addresses: BTreeMap::new(),
+            next_query: Instant::now() + WALK.initial,
+            query_interval: WALK.initial,
         })
     }
 
@@ -160,7 +162,7 @@ impl Discovery {
 
     async fn run(mut self, mut commands: mpsc::Receiver<Command>, mut publish: mpsc::Receiver<Bytes>) {
         let stop = self.stop.clone();
-        let mut tick = interval(TICK);
+        let mut tick = interval(TICK_INTERVAL);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             tokio::select! {
@@ -175,36 +177,39 @@ impl Discovery {
 
     fn handle_command(&mut self, command: Command) {
         match command {
-            Command::Admit { link, takes_pushes } => {
+            Command::Admit { link, accepts_pushes } => {
                 let (node, address, dial) = (link.peer, link.address, link.dialled_here());
-                let Some(peer) = peer_of_node(&node) else { return };
+                let Some(peer) = to_peer_id(&node) else { return };
                 let behaviour = self.swarm.behaviour_mut();
                 behaviour.allowed.allow_peer(peer);
                 if let Some(address) = address {
-                    behaviour.routing.kad.add_address(&peer, multiaddr_of(address));
+                    behaviour.routing.kad.add_address(&peer, to_multiaddr(address));
                 }
-                let wait = if dial { Duration::ZERO } else { ACCEPTOR_DIALS_AFTER };
+                let wait = if dial { Duration::ZERO } else { ACCEPTOR_DIAL_DELAY };
                 let next = Instant::now() + wait;
-                let push_link = takes_pushes.then_some(link);
-                self.wanted.insert(node, Wanted { peer, address, push_link, pause: REDIAL.first, next });
-                // A new neighbour knows others: ask soon, and then ever more rarely.
-                self.walk_pause = WALK.first;
-                self.walk_next = self.walk_next.min(Instant::now() + WALK.first);
-                self.dial_wanted();
+                let push_link = accepts_pushes.then_some(link);
+                self.admitted.insert(
+                    node,
+                    AdmittedPeer { peer, address, push_link, redial_delay: REDIAL.initial, next_dial: next },
+                );
+                // A new neighbour may lead to more peers, so query soon and restart the backoff.
+                self.query_interval = WALK.initial;
+                self.next_query = self.next_query.min(Instant::now() + WALK.initial);
+                self.dial_disconnected_peers();
             }
             Command::Reconnect { node, address } => {
-                if let Some(wanted) = self.wanted.get_mut(&node) {
-                    (wanted.address, wanted.pause) = (address, REDIAL.first);
-                    wanted.next = Instant::now() + REDIAL.first;
-                    // An error says that it was not connected.
-                    let _ = self.swarm.disconnect_peer_id(wanted.peer);
+                if let Some(admitted) = self.admitted.get_mut(&node) {
+                    (admitted.address, admitted.redial_delay) = (address, REDIAL.initial);
+                    admitted.next_dial = Instant::now() + REDIAL.initial;
+                    // An error means that the peer was not connected.
+                    let _ = self.swarm.disconnect_peer_id(admitted.peer);
                 }
             }
             Command::Withdraw { node } => {
-                if let Some(wanted) = self.wanted.remove(&node) {
+                if let Some(admitted) = self.admitted.remove(&node) {
                     let behaviour = self.swarm.behaviour_mut();
-                    behaviour.allowed.disallow_peer(wanted.peer);
-                    behaviour.routing.kad.remove_peer(&wanted.peer);
+                    behaviour.allowed.disallow_peer(admitted.peer);
+                    behaviour.routing.kad.remove_peer(&admitted.peer);
                 }
             }
         }
@@ -213,21 +218,22 @@ impl Discovery {
     fn handle_publish(&mut self, bytes: Bytes) {
         let topic = self.topic.hash();
         if self.swarm.behaviour().gossip.is_enabled() {
-            let unconnected = self.wanted.values().filter(|wanted| !self.swarm.is_connected(&wanted.peer));
+            let unconnected =
+                self.admitted.values().filter(|admitted| !self.swarm.is_connected(&admitted.peer));
             unconnected
-                .filter_map(|wanted| wanted.push_link.as_ref())
-                .for_each(|link| self.push(link, &bytes));
+                .filter_map(|admitted| admitted.push_link.as_ref())
+                .for_each(|link| self.push_gossip(link, &bytes));
         }
         if let Some(gossip) = self.swarm.behaviour_mut().gossip.as_mut()
             && let Err(error) = gossip.publish(topic, Vec::from(bytes))
         {
-            debug!(%error, "gossip was not published");
+            debug!(%error, "failed to publish gossip");
         }
     }
 
-    fn push(&self, link: &Link, bytes: &Bytes) {
+    fn push_gossip(&self, link: &Link, bytes: &Bytes) {
         let Ok(permit) = Arc::clone(&link.pushes).try_acquire_owned() else {
-            return count(&self.counts.gossip_dropped);
+            return increment(&self.counts.gossip_dropped);
         };
         let (connection, mut chunks) =
             (link.connection.clone(), [Bytes::from_static(&[PUSH_KIND]), bytes.clone()]);
@@ -241,33 +247,35 @@ impl Discovery {
     }
 
     fn handle_tick(&mut self) {
-        self.dial_wanted();
+        self.dial_disconnected_peers();
         let now = Instant::now();
-        if now >= self.walk_next && !self.wanted.is_empty() {
-            // In a zone that fits one bucket our own id brings everybody; beyond, a random one does.
+        if now >= self.next_query && !self.admitted.is_empty() {
+            // If the zone fits in one bucket, a query for our own id finds every peer. Otherwise, query a
+            // random id.
             let own = *self.swarm.local_peer_id();
-            let target = if self.wanted.len() < libp2p::kad::K_VALUE.get() { own } else { PeerId::random() };
+            let target =
+                if self.admitted.len() < libp2p::kad::K_VALUE.get() { own } else { PeerId::random() };
             self.swarm.behaviour_mut().routing.kad.get_closest_peers(target);
-            self.walk_next = now + self.walk_pause;
-            self.walk_pause = WALK.next(self.walk_pause);
+            self.next_query = now + self.query_interval;
+            self.query_interval = WALK.next(self.query_interval);
         }
     }
 
-    fn dial_wanted(&mut self) {
+    fn dial_disconnected_peers(&mut self) {
         let now = Instant::now();
-        for wanted in self.wanted.values_mut() {
-            let Some(address) = wanted.address else { continue };
-            if now < wanted.next || self.swarm.is_connected(&wanted.peer) {
+        for admitted in self.admitted.values_mut() {
+            let Some(address) = admitted.address else { continue };
+            if now < admitted.next_dial || self.swarm.is_connected(&admitted.peer) {
                 continue;
             }
-            wanted.next = now + wanted.pause;
-            wanted.pause = REDIAL.next(wanted.pause);
-            let options = DialOpts::peer_id(wanted.peer)
-                .addresses(vec![multiaddr_of(address)])
+            admitted.next_dial = now + admitted.redial_delay;
+            admitted.redial_delay = REDIAL.next(admitted.redial_delay);
+            let options = DialOpts::peer_id(admitted.peer)
+                .addresses(vec![to_multiaddr(address)])
                 .allocate_new_port()
                 .build();
             if let Err(error) = self.swarm.dial(options) {
-                debug!(peer = %wanted.peer, %error, "libp2p did not dial");
+                debug!(peer = %admitted.peer, %error, "libp2p could not start a dial");
             }
         }
     }
@@ -288,13 +296,13 @@ impl Discovery {
                     peers.entry(peer).or_default().push(address);
                 }
                 for (peer, addresses) in peers {
-                    self.tell_found(&peer, &addresses);
+                    self.report_addresses(&peer, &addresses);
                 }
             }
             SwarmEvent::Behaviour(BehaviourEvent::Routing(RoutingEvent::Found(peer, addresses))) => {
-                let is_linked = node_of_peer(&peer).is_some_and(|node| self.wanted.contains_key(&node));
+                let is_linked = to_node_id(&peer).is_some_and(|node| self.admitted.contains_key(&node));
                 if !is_linked {
-                    self.tell_found(&peer, &addresses);
+                    self.report_addresses(&peer, &addresses);
                 }
             }
             SwarmEvent::OutgoingConnectionError { peer_id: Some(peer), error, .. } => {
@@ -305,29 +313,29 @@ impl Discovery {
     }
 
     fn handle_identity(&mut self, peer: PeerId, info: &identify::Info) {
-        if info.protocol_version != self.identify {
-            debug!(%peer, theirs = info.protocol_version, "a peer of another protocol");
-            // An error says that it is gone already.
+        if info.protocol_version != self.identify_protocol {
+            debug!(%peer, theirs = info.protocol_version, "disconnecting a peer with a different protocol version");
+            // An error means that the peer is already disconnected.
             let _ = self.swarm.disconnect_peer_id(peer);
             return;
         }
-        let Some(linked) = node_of_peer(&peer).and_then(|node| self.wanted.get(&node)) else { return };
-        let near = linked.address.is_some_and(|address| address.ip().is_loopback());
-        let useful: Vec<Multiaddr> = info
+        let Some(linked) = to_node_id(&peer).and_then(|node| self.admitted.get(&node)) else { return };
+        let is_loopback = linked.address.is_some_and(|address| address.ip().is_loopback());
+        let usable: Vec<Multiaddr> = info
             .listen_addrs
             .iter()
             .take(ADDRESSES_MAX)
-            .filter(|a| address_of(a).is_some_and(|a| near || !a.ip().is_loopback()))
+            .filter(|a| to_socket_addr(a).is_some_and(|a| is_loopback || !a.ip().is_loopback()))
             .cloned()
             .collect();
-        for address in &useful {
+        for address in &usable {
             self.swarm.behaviour_mut().routing.kad.add_address(&peer, address.clone());
         }
-        self.tell_found(&peer, &useful);
+        self.report_addresses(&peer, &usable);
     }
 
-    /// Gossipsub checked the author's signature; what the message says carries its own, and
-    /// whether that is worth anything is for the node to find out.
+    /// Handles a gossipsub message. Gossipsub has verified the author's signature. The payload has its own
+    /// signature, which the node validates.
     fn handle_gossip(&mut self, event: gossipsub::Event) {
         let gossipsub::Event::Message { propagation_source, message_id, message } = event else { return };
         let allowed = self.swarm.behaviour().allowed.allowed_peers().contains(&propagation_source);
@@ -344,40 +352,40 @@ impl Discovery {
         }
         let event = NetEvent::Gossip { bytes: message.data.into() };
         if !accepted || self.events.try_send(event).is_err() {
-            count(&self.counts.gossip_dropped);
+            increment(&self.counts.gossip_dropped);
         }
     }
 
-    /// Tells the node where a peer may be reached, unless it was told just now.
-    fn tell_found(&mut self, peer: &PeerId, addresses: &[Multiaddr]) {
+    /// Reports a peer's addresses to the node, unless the same addresses were reported recently.
+    fn report_addresses(&mut self, peer: &PeerId, addresses: &[Multiaddr]) {
         if peer == self.swarm.local_peer_id() {
             return;
         }
-        let Some(node) = node_of_peer(peer) else { return };
-        let mut addresses: Vec<SocketAddr> = addresses.iter().filter_map(address_of).collect();
+        let Some(node) = to_node_id(peer) else { return };
+        let mut addresses: Vec<SocketAddr> = addresses.iter().filter_map(to_socket_addr).collect();
         addresses.sort_unstable();
         addresses.dedup();
         addresses.truncate(ADDRESSES_MAX);
         let now = Instant::now();
-        let told = self.found.get(&node).is_some_and(|(before, at)| {
+        let was_reported = self.reported_addresses.get(&node).is_some_and(|(before, at)| {
             *before == addresses && now.saturating_duration_since(*at) < FOUND_AGAIN
         });
-        if addresses.is_empty() || told {
+        if addresses.is_empty() || was_reported {
             return;
         }
         let peer = PeerAddress { node, addresses: addresses.clone() };
         if self.events.try_send(NetEvent::Found { peer }).is_ok() {
-            if self.found.len() >= FOUND_MAX {
-                self.found.clear();
+            if self.reported_addresses.len() >= FOUND_MAX {
+                self.reported_addresses.clear();
             }
-            self.found.insert(node, (addresses, now));
+            self.reported_addresses.insert(node, (addresses, now));
         }
     }
 }
 
-/// What the operating system said: libp2p's own error has no words.
-fn reason(error: &(dyn std::error::Error + 'static)) -> io::Error {
+/// Extracts the operating system's error message, because libp2p's own error displays as an empty string.
+fn listen_error(error: &(dyn std::error::Error + 'static)) -> io::Error {
     let errors = std::iter::successors(Some(error), |error| error.source());
-    let said = errors.map(ToString::to_string).filter(|text| !text.is_empty()).last();
-    said.map_or(io::ErrorKind::AddrInUse.into(), |text| io::Error::new(io::ErrorKind::AddrInUse, text))
+    let message = errors.map(ToString::to_string).filter(|text| !text.is_empty()).last();
+    message.map_or(io::ErrorKind::AddrInUse.into(), |text| io::Error::new(io::ErrorKind::AddrInUse, text))
 }

@@ -1,8 +1,8 @@
-//! A node whose links are emulated: what its QUIC socket sends waits as long as the model says, or is
-//! lost. It needs no privileges, and nothing of the machine is changed.
+//! Link emulation: packets sent on the node's QUIC socket are delayed or dropped according to a link model.
+//! It needs no privileges and changes nothing on the host.
 //!
-//! Each node emulates what it sends, so that two of them make both directions of a link. What happens
-//! to a packet is decided by [`Outbound`]; here are its clock, its socket and its timer.
+//! Each node emulates only its outgoing packets, so two nodes together emulate both directions of a link.
+//! [`Outbound`] decides what happens to each packet; this module provides its clock, socket and timer.
 
 use crate::ip::canonical;
 use bytes::Bytes;
@@ -22,22 +22,23 @@ use tokio::time::sleep;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tracing::debug;
 
-/// With nothing on its way the task only waits to be woken.
-const LONG: Duration = Duration::from_secs(3_600);
+/// Sleep duration of the sending task when no packet is queued. A new packet wakes it earlier.
+const IDLE_SLEEP: Duration = Duration::from_secs(3_600);
 
-/// The emulated links of one node. Clones are the same ones.
+/// The emulated links of one node. Clones share the same state.
 #[derive(Debug, Clone)]
 pub struct EmulatedLinks {
-    shared: Arc<Shared>,
+    shared: Arc<EmulationState>,
 }
 
 #[derive(Debug)]
-struct Shared {
+struct EmulationState {
     outbound: Mutex<Outbound<Packet>>,
-    /// Something was sent that may be due before all else.
-    sent: Notify,
-    /// The wall clock is read once, so that setting it does not hold up packets.
-    began: (Instant, Mono),
+    /// Notified when a packet is queued, because it may be due before all others.
+    packet_queued: Notify,
+    /// The start time on the real and the emulated clock. The wall clock is read only once, so that adjusting
+    /// it does not delay packets.
+    started_at: (Instant, Mono),
 }
 
 #[derive(Debug, Clone)]
@@ -49,36 +50,43 @@ struct Packet {
 }
 
 impl EmulatedLinks {
-    /// Links of the node `me` under a plan, whose time begins to count at `wall`: now.
+    /// Creates the emulated links of node `me` under `plan`. `wall` is the current wall-clock time, from
+    /// which the emulation's clock starts.
     pub fn new(me: Member, plan: Plan, wall: Wall) -> Self {
         let now = mono_of(wall);
         let outbound = Mutex::new(Outbound::new(me, plan, now));
-        Self { shared: Arc::new(Shared { outbound, sent: Notify::new(), began: (Instant::now(), now) }) }
+        Self {
+            shared: Arc::new(EmulationState {
+                outbound,
+                packet_queued: Notify::new(),
+                started_at: (Instant::now(), now),
+            }),
+        }
     }
 
-    /// Goes on under another plan.
+    /// Switches to another plan.
     pub fn follow(&self, plan: Plan) {
         self.outbound().follow(plan, self.now());
     }
 
-    /// A node has this name, where that is known, and is reached at these addresses too. Until then its
-    /// link is one to a stranger.
+    /// Registers a node's name, if known, and additional addresses. Until a node is registered, its link is
+    /// emulated as one to an unknown node.
     pub fn know(&self, node: NodeId, name: Option<&str>, addresses: &[SocketAddr]) {
         self.outbound().know(node, name, addresses, self.now());
     }
 
-    /// Names in the plan that mean nobody who is known.
+    /// Returns the names in the plan that match no known node.
     pub fn unmet(&self) -> Vec<String> {
         self.outbound().unmet()
     }
 
-    /// Nodes to which there is no radio contact now.
+    /// Returns the nodes with which there is currently no radio contact.
     pub fn out_of_contact(&self) -> Vec<NodeId> {
         self.outbound().out_of_contact(self.now())
     }
 
     fn now(&self) -> Mono {
-        let (instant, mono) = self.shared.began;
+        let (instant, mono) = self.shared.started_at;
         mono + instant.elapsed()
     }
 
@@ -98,28 +106,28 @@ impl EmulatedLinks {
             };
             outbound.send(now, canonical(packet.to), u32::try_from(bytes.len()).unwrap_or(u32::MAX), packet);
         }
-        self.shared.sent.notify_one();
+        self.shared.packet_queued.notify_one();
     }
 
-    /// The next packet that is due, or how long there is none.
-    fn next(&self) -> Result<Packet, Duration> {
+    /// Returns the next packet that is due, or else the time to wait for one.
+    fn next_due_packet(&self) -> Result<Packet, Duration> {
         let mut outbound = self.outbound();
         let now = self.now();
         match outbound.poll(now) {
             Some(packet) => Ok(packet),
-            None => Err(outbound.next_due().map_or(LONG, |due| due.since(now))),
+            None => Err(outbound.next_due().map_or(IDLE_SLEEP, |due| due.since(now))),
         }
     }
 
-    /// Sends what is due, until the socket is given up.
-    async fn carry(self, socket: Arc<dyn AsyncUdpSocket>, given_up: CancellationToken) {
+    /// Sends packets as they become due, until the socket is dropped.
+    async fn send_loop(self, socket: Arc<dyn AsyncUdpSocket>, closed: CancellationToken) {
         let mut poller = Arc::clone(&socket).create_io_poller();
         loop {
-            match self.next() {
-                Ok(packet) => put(&*socket, &mut poller, &packet).await,
+            match self.next_due_packet() {
+                Ok(packet) => send_packet(&*socket, &mut poller, &packet).await,
                 Err(wait) => tokio::select! {
-                    () = given_up.cancelled() => return,
-                    () = self.shared.sent.notified() => {}
+                    () = closed.cancelled() => return,
+                    () = self.shared.packet_queued.notified() => {}
                     () = sleep(wait) => {}
                 },
             }
@@ -127,7 +135,7 @@ impl EmulatedLinks {
     }
 }
 
-async fn put(socket: &dyn AsyncUdpSocket, poller: &mut Pin<Box<dyn UdpPoller>>, packet: &Packet) {
+async fn send_packet(socket: &dyn AsyncUdpSocket, poller: &mut Pin<Box<dyn UdpPoller>>, packet: &Packet) {
     let transmit = Transmit {
         destination: packet.to,
         ecn: packet.ecn,
@@ -138,31 +146,32 @@ async fn put(socket: &dyn AsyncUdpSocket, poller: &mut Pin<Box<dyn UdpPoller>>, 
     while let Err(error) = socket.try_send(&transmit) {
         let is_full = error.kind() == io::ErrorKind::WouldBlock;
         if !is_full || poll_fn(|cx| poller.as_mut().poll_writable(cx)).await.is_err() {
-            // As on any network: what cannot be sent is lost.
-            return debug!(to = %packet.to, %error, "a packet was not sent");
+            // As on a real network, a packet that cannot be sent is lost.
+            return debug!(to = %packet.to, %error, "failed to send a packet");
         }
     }
 }
 
 impl EmulatedLinks {
-    /// Puts the links beneath a socket.
+    /// Wraps a socket so that its outgoing packets pass through the emulated links.
     pub(crate) fn wrap(&self, inner: Arc<dyn AsyncUdpSocket>) -> Arc<dyn AsyncUdpSocket> {
-        let given_up = CancellationToken::new();
-        tokio::spawn(self.clone().carry(Arc::clone(&inner), given_up.clone()));
-        Arc::new(Socket { inner, links: self.clone(), _given_up: given_up.drop_guard() })
+        let closed = CancellationToken::new();
+        tokio::spawn(self.clone().send_loop(Arc::clone(&inner), closed.clone()));
+        Arc::new(EmulatedSocket { inner, links: self.clone(), _close_guard: closed.drop_guard() })
     }
 }
 
-/// Receives as the socket below it does. It sends one packet at a time, since each has its own fate,
-/// and is never full: a queue that is drops.
+/// A socket that sends through emulated links and receives directly from the inner socket. It sends one
+/// packet at a time, because each is delayed or dropped individually. Sending never blocks: a full queue
+/// drops the packet.
 #[derive(Debug)]
-struct Socket {
+struct EmulatedSocket {
     inner: Arc<dyn AsyncUdpSocket>,
     links: EmulatedLinks,
-    _given_up: DropGuard,
+    _close_guard: DropGuard,
 }
 
-impl AsyncUdpSocket for Socket {
+impl AsyncUdpSocket for EmulatedSocket {
     fn create_io_poller(self: Arc<Self>) -> Pin<Box<dyn UdpPoller>> {
         Arc::clone(&self.inner).create_io_poller()
     }

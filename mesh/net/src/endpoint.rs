@@ -1,4 +1,5 @@
-//! The quinn endpoint: one UDP port, bounded, and recognisable after a restart.
+//! Configures the quinn endpoint: one UDP port, resource limits, and reset keys that stay the same across
+//! restarts.
 
 use crate::error::Failure;
 use crate::limit::{
@@ -11,7 +12,7 @@ use crate::{EmulatedLinks, NetError, PeerAddress, congestion};
 use futures::stream::FuturesUnordered;
 use futures::{StreamExt, TryFutureExt};
 use orbweave_model::limit::ADDRESSES_MAX;
-use orbweave_paths::{Paths, is_stand_in};
+use orbweave_paths::{Paths, is_placeholder};
 use orbweave_trust::SecretKey;
 use quinn::crypto::{CryptoError, HmacKey};
 use quinn::{
@@ -24,22 +25,22 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::sync::Arc;
 use tokio::time::timeout;
 
-/// A number that tells one life of a process from the next.
+/// Returns a random number, used for example to distinguish one run of a process from the next.
 pub(crate) fn random_u64() -> u64 {
     let mut bytes = [0; 8];
-    // A failing system RNG would have stopped TLS long before.
+    // Ignore the error: if the system RNG failed, TLS would already have failed.
     let _ = rustls::crypto::ring::default_provider().secure_random.fill(&mut bytes);
     u64::from_be_bytes(bytes)
 }
 
-/// 256 random bits.
+/// Returns 256 random bits.
 pub(crate) fn random_seed() -> [u8; 32] {
     let mut seed = [0; 32];
     seed.chunks_exact_mut(8).for_each(|eight| eight.copy_from_slice(&random_u64().to_be_bytes()));
     seed
 }
 
-/// Puts the path machine, and emulated links if there are any, on a UDP socket.
+/// Wraps a UDP socket with path selection, and with link emulation if `emulated` is set.
 pub(crate) fn socket(
     udp: UdpSocket,
     config: orbweave_paths::Config,
@@ -50,22 +51,22 @@ pub(crate) fn socket(
     Socket::new(udp, Paths::new(config))
 }
 
-/// An endpoint for both roles.
+/// Creates an endpoint that both accepts and dials connections.
 pub(crate) fn server(
     secret: &SecretKey,
     tls: &Tls,
     socket: &Arc<Socket>,
 ) -> Result<quinn::Endpoint, NetError> {
     let mut server = quinn::ServerConfig::with_crypto(tls.server.clone());
-    // A stranger may open no stream: the first one, the hello's, is ours.
-    server.transport_config(Arc::new(transport(0)));
+    // An unadmitted peer may not open streams. The acceptor opens the first stream, for the hello exchange.
+    server.transport_config(Arc::new(transport_config(0)));
     server.max_incoming(2 * HANDSHAKES_MAX);
     server.incoming_buffer_size(64 * 1024);
     server.incoming_buffer_size_total(4 * 1024 * 1024);
     endpoint(secret, tls, Some(server), socket)
 }
 
-/// An endpoint that only dials, over IPv4 and IPv6, for a stranger.
+/// Creates a dial-only endpoint for IPv4 and IPv6, for a node that is not a member yet.
 pub(crate) fn client(secret: &SecretKey, tls: &Tls) -> Result<(quinn::Endpoint, Arc<Socket>), NetError> {
     let address = SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0));
     let config =
@@ -92,19 +93,19 @@ fn endpoint(
 
 fn client_config(tls: Arc<quinn::crypto::rustls::QuicClientConfig>) -> quinn::ClientConfig {
     let mut client = quinn::ClientConfig::new(tls);
-    // One stream: the hello's. More once both sides admitted.
-    client.transport_config(Arc::new(transport(1)));
+    // Allow one stream, for the hello exchange. The limit is raised once both sides have admitted each other.
+    client.transport_config(Arc::new(transport_config(1)));
     client
 }
 
-fn transport(streams_at_first: u32) -> TransportConfig {
+fn transport_config(initial_streams: u32) -> TransportConfig {
     let mut transport = TransportConfig::default();
     congestion::configure(&mut transport);
     let mut mtu_discovery = MtuDiscoveryConfig::default();
     mtu_discovery.upper_bound(PACKET_BYTES_MAX);
     transport
         .mtu_discovery_config(Some(mtu_discovery))
-        .max_concurrent_bidi_streams(streams_at_first.into())
+        .max_concurrent_bidi_streams(initial_streams.into())
         .max_concurrent_uni_streams(0u32.into())
         .receive_window(STRANGER_WINDOW_BYTES.into())
         .keep_alive_interval(Some(KEEP_ALIVE))
@@ -119,8 +120,8 @@ fn idle_timeout() -> IdleTimeout {
     IdleTimeout::from(VarInt::from_u32(millis))
 }
 
-/// Keys drawn from the node's: a node restarted on its port recognises connection ids of
-/// its former life, and answers packets of an old connection with a reset at once.
+/// Returns an endpoint configuration whose keys are derived from the node's key. A node restarted on the same
+/// port therefore recognises its earlier connection ids, and immediately resets the old connections.
 fn endpoint_config(secret: &SecretKey) -> EndpointConfig {
     let reset = ResetKey(secret.derive("orbweave quic stateless reset v1"));
     let mut config = EndpointConfig::new(Arc::new(reset));
@@ -128,7 +129,7 @@ fn endpoint_config(secret: &SecretKey) -> EndpointConfig {
     let mut key = [0; 8];
     key.copy_from_slice(&seed[..8]);
     let key = u64::from_be_bytes(key);
-    // Frames of the path machine begin with a byte in which this bit is clear.
+    // Path frames are recognised by a first byte in which the QUIC bit is clear.
     config.grease_quic_bit(false);
     config.cid_generator(move || Box::new(HashedConnectionIdGenerator::from_key(key)));
     config
@@ -153,34 +154,36 @@ impl HmacKey for ResetKey {
     }
 }
 
-/// Dials every address, each a little after the last, until one answers as the expected node.
+/// Dials all addresses with staggered starts, and returns the first connection to the expected node.
 pub(crate) async fn connect(endpoint: &quinn::Endpoint, to: &PeerAddress) -> Result<Connection, NetError> {
     let name = server_name(&to.node);
     let mut waiting =
-        to.addresses.iter().copied().filter(|address| !is_stand_in(*address)).take(2 * ADDRESSES_MAX);
+        to.addresses.iter().copied().filter(|address| !is_placeholder(*address)).take(2 * ADDRESSES_MAX);
     let mut attempts = FuturesUnordered::new();
     let mut tried = 0;
-    let mut why = "no address is known".to_owned();
+    let mut last_error = "no address is known".to_owned();
     let mut next = waiting.next();
     loop {
         if let Some(address) = next.take() {
             tried += 1;
-            attempts
-                .push(connect_one(endpoint, address, &name).map_err(move |why| format!("{address}: {why}")));
+            attempts.push(
+                connect_one(endpoint, address, &name)
+                    .map_err(move |last_error| format!("{address}: {last_error}")),
+            );
         }
         if attempts.is_empty() {
-            return Err(NetError::Unreachable { peer: to.node, tried, why });
+            return Err(NetError::Unreachable { peer: to.node, tried, why: last_error });
         }
         match timeout(DIAL_STAGGER, attempts.next()).await {
             Ok(Some(Ok(connection))) => return Ok(connection),
-            Ok(Some(Err(error))) => why = error,
+            Ok(Some(Err(error))) => last_error = error,
             Ok(None) | Err(_) => {}
         }
         next = waiting.next();
     }
 }
 
-/// One handshake, with the node that `name` stands for.
+/// Performs one handshake at `address` with the node that the server name `name` identifies.
 pub(crate) async fn connect_one(
     endpoint: &quinn::Endpoint,
     address: SocketAddr,

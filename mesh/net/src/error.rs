@@ -1,90 +1,94 @@
-//! What can go wrong, and what it means for the caller.
+//! Error types of the network layer.
 
 use orbweave_model::{Hash, NodeId};
 use std::io;
 use std::net::SocketAddr;
 
-/// Why something on the network did not happen. Links that were up stay up.
+/// An error from a network operation. Established links are not affected.
 #[derive(Debug, thiserror::Error)]
 pub enum NetError {
-    /// Nothing was started: the address is taken or not ours.
-    #[error("cannot listen on {address} ({transport}): {source}; choose another port or stop what holds it")]
+    /// The network did not start, because the address is in use or does not belong to this host.
+    #[error(
+        "cannot listen on {address} ({transport}): {source}; choose another port or stop the process that \
+         uses it"
+    )]
     Listen {
-        /// The address that was asked for.
+        /// The requested address.
         address: SocketAddr,
         /// `udp` for quinn, `tcp` for libp2p.
         transport: &'static str,
-        /// What the operating system says.
+        /// The operating system's error.
         source: io::Error,
     },
-    /// Nothing was started: the key or the TLS configuration was not taken.
+    /// The network did not start, because the key or the TLS configuration was rejected.
     #[error("TLS could not be set up: {0}")]
     Tls(String),
-    /// Nothing was started: libp2p refused its configuration.
+    /// The network did not start, because libp2p rejected its configuration.
     #[error("libp2p could not be set up: {0}")]
     Discovery(String),
-    /// Nothing was started, or nothing was stored.
+    /// The blob store could not be opened, read or written.
     #[error("the blob store failed: {0}")]
     Blobs(String),
     /// No link to this peer is up: dial it, or wait for it.
     #[error("there is no link to node {}", .0.short())]
     NoLink(NodeId),
-    /// The link went down meanwhile.
-    #[error("the link to node {} broke: {why}", .peer.short())]
+    /// The link went down during the operation.
+    #[error("the link to node {} failed: {why}", .peer.short())]
     LinkBroken {
         /// The peer.
         peer: NodeId,
-        /// What quinn says.
+        /// The error message from quinn.
         why: String,
     },
-    /// None of the addresses answered as the node that was expected.
-    #[error("node {} did not answer at any of its {tried} addresses; the last said: {why}", .peer.short())]
+    /// The expected node did not respond at any of its addresses.
+    #[error("node {} did not respond at any of its {tried} addresses; last error: {why}", .peer.short())]
     Unreachable {
-        /// Who was dialled.
+        /// The dialled node.
         peer: NodeId,
-        /// How many addresses were tried.
+        /// The number of addresses tried.
         tried: usize,
         /// The last failure.
         why: String,
     },
-    /// The other side, or we, did not want this link. Trying again changes nothing by itself.
+    /// The peer or this node refused the link. Retrying alone does not help.
     #[error("refused: {0}")]
     Refused(String),
-    /// The other side did not keep to the protocol, or was too slow.
+    /// The hello exchange failed, because the peer violated the protocol or timed out.
     #[error("the hello exchange failed: {0}")]
     Hello(String),
 }
 
-/// Why a blob was not fetched. What arrived is kept: a later fetch goes on from there.
+/// An error from fetching a blob. Data already received is kept, and a later fetch resumes from it.
 #[derive(Debug, thiserror::Error)]
 pub enum FetchError {
-    /// Verified against the hash, so no provider has a smaller one.
-    #[error("blob {} has {size} bytes, more than the {max} that were expected", .hash.short())]
+    /// The blob exceeds the size limit. The size is verified against the hash, so it is the same at every
+    /// provider.
+    #[error("blob {} has {size} bytes, more than the expected maximum of {max}", .hash.short())]
     TooLarge {
-        /// The blob.
+        /// The blob's hash.
         hash: Hash,
-        /// Its verified size.
+        /// The blob's verified size in bytes.
         size: u64,
-        /// The bound that was given.
+        /// The requested size limit in bytes.
         max: u64,
     },
-    /// No provider delivered it.
-    #[error("no provider of blob {} delivered it: {}", .hash.short(), .tried.iter().map(|(node, why)| format!("{}: {why}", node.short())).collect::<Vec<_>>().join("; "))]
+    /// No provider delivered the blob.
+    #[error("cannot fetch blob {} from any provider: {}", .hash.short(), .tried.iter().map(|(node, why)| format!("{}: {why}", node.short())).collect::<Vec<_>>().join("; "))]
     NoProvider {
-        /// The blob.
+        /// The blob's hash.
         hash: Hash,
-        /// Who was asked, and why it failed there.
+        /// Each provider that was tried, with the reason for its failure.
         tried: Vec<(NodeId, String)>,
     },
-    /// Our own store failed.
+    /// The local blob store failed.
     #[error("the blob store failed: {0}")]
     Store(String),
 }
 
-/// Why one transport failed at one address.
+/// The reason why one transport failed at one address.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Failure {
-    /// Nothing came back.
+    /// No response arrived in time.
     #[error("no response")]
     Timeout,
     /// Nothing listens on the TCP port.
@@ -93,7 +97,7 @@ pub enum Failure {
     /// This host has no route to the address.
     #[error("no route")]
     NoRoute,
-    /// The HTTP proxy did not connect.
+    /// Connecting through the HTTP proxy failed.
     #[error("proxy failed: {proxy} {cause}")]
     Proxy {
         /// The proxy's URL, without credentials.
@@ -101,10 +105,10 @@ pub enum Failure {
         /// Why it did not connect.
         cause: ProxyError,
     },
-    /// Another node responded, and could not pass the request on.
+    /// A node other than the issuer responded, and could not relay the request.
     #[error("another node responded: {0}")]
     OtherNode(String),
-    /// Anything else.
+    /// Any other failure.
     #[error("{0}")]
     Other(String),
 }

@@ -7,9 +7,9 @@ use orbweave_trust::SecretKey;
 use proptest::prelude::*;
 use std::net::UdpSocket;
 
-struct Open;
+struct AllowAllGate;
 
-impl Gate for Open {
+impl Gate for AllowAllGate {
     fn hello(&self) -> Vec<u8> {
         b"hello".to_vec()
     }
@@ -27,8 +27,10 @@ impl Gate for Open {
     }
 }
 
-/// An acceptor that runs one exchange, and a connection to it on which anything may be sent.
-async fn stranger() -> (Connection, tokio::task::JoinHandle<Result<(), NetError>>, quinn::Endpoint) {
+/// Starts an acceptor that runs one hello exchange, and returns a raw connection to it on which a test can
+/// send anything.
+async fn connect_unadmitted() -> (Connection, tokio::task::JoinHandle<Result<(), NetError>>, quinn::Endpoint)
+{
     let secret = SecretKey::from_bytes([1; 32]);
     let socket = UdpSocket::bind("127.0.0.1:0").expect("a socket");
     let address = socket.local_addr().expect("an address");
@@ -38,8 +40,10 @@ async fn stranger() -> (Connection, tokio::task::JoinHandle<Result<(), NetError>
     let server = endpoint::server(&secret, &Tls::new(&secret).expect("TLS"), &socket).expect("an endpoint");
     let accepting = tokio::spawn(async move {
         let connection = server.accept().await.expect("a dial").await.expect("a handshake");
-        let peer = crate::tls::peer_of(&connection).expect("a key");
-        accept(&connection, peer, Me { boot: 1, port: 1, features: None }, &Open).await.map(|_| ())
+        let peer = crate::tls::connection_peer(&connection).expect("a key");
+        accept(&connection, peer, LocalInfo { boot: 1, port: 1, features: None }, &AllowAllGate)
+            .await
+            .map(|_| ())
     });
     let key = SecretKey::from_bytes([2; 32]);
     let (client, _) = endpoint::client(&key, &Tls::new(&key).expect("TLS")).expect("an endpoint");
@@ -48,8 +52,8 @@ async fn stranger() -> (Connection, tokio::task::JoinHandle<Result<(), NetError>
     (connection, accepting, client)
 }
 
-async fn answered_with(bytes: &[u8]) -> String {
-    let (connection, accepting, _client) = stranger().await;
+async fn accept_error_for(bytes: &[u8]) -> String {
+    let (connection, accepting, _client) = connect_unadmitted().await;
     let (mut send, _recv) = connection.accept_bi().await.expect("the hello's stream");
     send.write_all(bytes).await.expect("written");
     accepting.await.expect("no panic").expect_err("not accepted").to_string()
@@ -57,22 +61,22 @@ async fn answered_with(bytes: &[u8]) -> String {
 
 #[tokio::test]
 async fn a_frame_longer_than_allowed_is_refused_before_it_is_read() {
-    let error = answered_with(&u32::MAX.to_be_bytes()).await;
+    let error = accept_error_for(&u32::MAX.to_be_bytes()).await;
     assert!(error.contains("4294967295 bytes, more than the"), "{error}");
 }
 
 #[tokio::test]
-async fn an_answer_that_is_no_cbor_ends_the_exchange() {
-    let error = answered_with(&[0, 0, 0, 3, 0xff, 0xff, 0xff]).await;
+async fn a_response_that_is_not_cbor_fails_the_exchange() {
+    let error = accept_error_for(&[0, 0, 0, 3, 0xff, 0xff, 0xff]).await;
     assert!(error.contains("malformed"), "{error}");
 }
 
 #[tokio::test]
-async fn every_one_byte_answer_and_every_truncation_is_refused_without_a_panic() {
-    let whole = wire::encode(&answer());
-    assert!(wire::decode_open::<Answer>("an answer", &whole, 200).is_ok());
-    for end in 0..whole.len() {
-        assert!(wire::decode_open::<Answer>("an answer", &whole[..end], 200).is_err());
+async fn one_byte_and_truncated_frames_are_rejected_without_a_panic() {
+    let encoded = wire::encode(&sample_response());
+    assert!(wire::decode_open::<GreetingResponse>("an answer", &encoded, 200).is_ok());
+    for end in 0..encoded.len() {
+        assert!(wire::decode_open::<GreetingResponse>("an answer", &encoded[..end], 200).is_err());
     }
     for byte in 0..=u8::MAX {
         assert!(wire::decode_open::<Greeting>("a hello", &[byte], 100).is_err());
@@ -80,15 +84,15 @@ async fn every_one_byte_answer_and_every_truncation_is_refused_without_a_panic()
 }
 
 #[tokio::test]
-async fn keys_of_a_newer_version_are_passed_over() {
+async fn keys_of_a_newer_version_are_skipped() {
     // {0: 1, 1: 2, 2: 3, 3: h'', 9: "new"}
     let newer = [0xa5, 0, 1, 1, 2, 2, 3, 3, 0x40, 9, 0x63, b'n', b'e', b'w'];
     assert!(wire::decode_open::<Greeting>("a hello", &newer, 100).is_ok());
 }
 
 #[tokio::test]
-async fn a_stranger_can_open_no_stream() {
-    let (connection, _accepting, _client) = stranger().await;
+async fn an_unadmitted_peer_cannot_open_streams() {
+    let (connection, _accepting, _client) = connect_unadmitted().await;
     let (_send, _recv) = connection.accept_bi().await.expect("the hello's stream");
     assert!(connection.open_bi().now_or_never().is_none());
     assert!(connection.open_uni().now_or_never().is_none());
@@ -98,19 +102,19 @@ fn features() -> Option<Features> {
     Some(Features { relays: true, zone: 7, gossips: false, observed: "192.0.2.1:8081".parse().ok() })
 }
 
-fn answer() -> Answer {
+fn sample_response() -> GreetingResponse {
     let introduction = Some(Introduction { issuer: NodeId([4; 32]), token_hash: Hash([5; 32]) });
-    Answer { features: features(), ..Answer::of_joiner(b"hello".to_vec(), introduction) }
+    GreetingResponse { features: features(), ..GreetingResponse::for_join(b"hello".to_vec(), introduction) }
 }
 
 #[test]
-fn the_frames_of_the_exchange_keep_their_bytes() {
-    let me = Me { boot: 2, port: 3, features: None };
-    pinned!("greeting", &wire::encode(&me.greeting(features(), &Open)));
-    pinned!("answer", &wire::encode(&answer()));
+fn the_encoding_of_hello_frames_is_stable() {
+    let me = LocalInfo { boot: 2, port: 3, features: None };
+    pinned!("greeting", &wire::encode(&me.greeting(features(), &AllowAllGate)));
+    pinned!("answer", &wire::encode(&sample_response()));
     pinned!("verdict-refusal", &wire::encode(&Verdict { body: Vec::new(), refusal: Some("used up".into()) }));
-    // Without the new fields they are those of the releases.
-    assert_eq!(wire::encode(&me.greeting(None, &Open)), b"\xa4\x00\x01\x01\x02\x02\x03\x03\x45hello");
+    // Without the optional fields, the encoding matches that of older releases.
+    assert_eq!(wire::encode(&me.greeting(None, &AllowAllGate)), b"\xa4\x00\x01\x01\x02\x02\x03\x03\x45hello");
     assert_eq!(wire::encode(&Verdict { body: Vec::new(), refusal: None }), b"\xa1\x00\x40");
 }
 
@@ -125,10 +129,10 @@ proptest! {
     fn a_damaged_answer_is_refused_or_decodes_to_something_that_round_trips(
         changes in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 1..6),
     ) {
-        let mut bytes = wire::encode(&answer());
+        let mut bytes = wire::encode(&sample_response());
         changes.iter().for_each(|(at, byte)| *at.get_mut(&mut bytes) = *byte);
-        if let Ok(decoded) = wire::decode_open::<Answer>("an answer", &bytes, 1_000) {
-            let again: Answer = wire::decode_open("an answer", &wire::encode(&decoded), 1_000).expect("its own bytes");
+        if let Ok(decoded) = wire::decode_open::<GreetingResponse>("an answer", &bytes, 1_000) {
+            let again: GreetingResponse = wire::decode_open("an answer", &wire::encode(&decoded), 1_000).expect("its own bytes");
             prop_assert_eq!((again.features, again.introduction), (decoded.features, decoded.introduction));
         }
     }

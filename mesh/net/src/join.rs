@@ -6,7 +6,7 @@ use crate::hello::{self, Introduction, close};
 use crate::limit::{DIAL_STAGGER, HELLO_DEADLINE, SHUTDOWN_GRACE, TUNNEL_DIAL_DELAY};
 use crate::socket::Socket;
 use crate::tls::{self, Tls};
-use crate::tunnel::{self, Opened};
+use crate::tunnel::{self, TunnelGuard};
 use crate::{NetError, PeerAddress, REFUSED_BY_PEER, endpoint};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
@@ -19,22 +19,22 @@ use std::sync::Arc;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::{sleep, timeout};
 
-/// A ticket's addresses, and as many given by hand.
+/// Maximum number of addresses tried: those in a ticket, plus as many given manually.
 const ATTEMPTS_MAX: usize = 2 * ADDRESSES_MAX;
 
 /// The issuer's response to a join request.
 #[derive(Debug)]
 pub struct Joined {
-    /// What [`crate::Gate::join`] returned.
+    /// The bytes returned by the issuer's [`crate::Gate::join`].
     pub response: Vec<u8>,
     /// The member through which the issuer was reached, if any.
     pub relay: Option<PeerAddress>,
 }
 
-/// Why a join failed.
+/// An error from joining a mesh.
 #[derive(Debug, thiserror::Error)]
 pub enum JoinError {
-    /// The request was not sent, so the ticket is unused.
+    /// The issuer was not reached. The request was not sent, so the ticket is unused.
     #[error("the issuer was not reached at any of {} addresses", .0.len())]
     Unreachable(Vec<Attempt>),
     /// The issuer refused, or the exchange with it failed.
@@ -42,19 +42,20 @@ pub enum JoinError {
     Failed(#[from] NetError),
 }
 
-/// The outcome at one address.
+/// A failed attempt to reach a ticket's issuer at one address.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Attempt {
-    /// The address.
+    /// The address that was tried.
     pub address: SocketAddr,
-    /// Why QUIC over UDP failed.
+    /// The reason why QUIC over UDP failed.
     pub udp: Failure,
-    /// Why the TCP fallback failed.
+    /// The reason why the TCP fallback failed.
     pub tcp: Failure,
 }
 
-/// Dials the issuer, checks by `mesh_check` that its hello belongs to the mesh of the ticket,
-/// and only then shows the request. Returns what [`crate::Gate::join`] answered.
+/// Dials the issuer and sends it a join request. The request is sent only after `mesh_check` has confirmed
+/// that the issuer's hello belongs to the ticket's mesh. Returns the response from the issuer's
+/// [`crate::Gate::join`].
 pub async fn join(
     secret: &SecretKey,
     issuer: NodeId,
@@ -68,13 +69,13 @@ pub async fn join(
         Err(JoinError::Unreachable(attempts)) => {
             let describe =
                 |Attempt { address, udp, tcp }: &Attempt| format!("{address}: UDP {udp}, TCP {tcp}");
-            let why = attempts.last().map_or_else(|| "the ticket names no address".to_owned(), describe);
+            let why = attempts.last().map_or_else(|| "the ticket contains no address".to_owned(), describe);
             Err(NetError::Unreachable { peer: issuer, tried: attempts.len(), why })
         }
     }
 }
 
-/// Like [`crate::join`], but any member at one of the addresses may connect the joiner to the issuer.
+/// Joins like [`crate::join`], but any member at one of the addresses may relay the request to the issuer.
 pub async fn join_with_ticket(
     secret: &SecretKey,
     issuer: NodeId,
@@ -90,23 +91,23 @@ type MeshCheck<'a> = &'a (dyn Fn(&[u8]) -> Result<(), String> + Sync);
 
 struct Joiner<'a> {
     issuer: NodeId,
-    /// The hash of the token, and the check that a member must pass to see it.
+    /// The token's hash, and the check that a member's hello must pass before the hash is sent to it.
     ticket: Option<(Hash, MeshCheck<'a>)>,
     tls: Tls,
     socket: Arc<Socket>,
     endpoint: quinn::Endpoint,
 }
 
-trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
-impl<S: AsyncRead + AsyncWrite + Unpin + Send> Stream for S {}
+trait DuplexStream: AsyncRead + AsyncWrite + Unpin + Send {}
+impl<S: AsyncRead + AsyncWrite + Unpin + Send> DuplexStream for S {}
 
-/// An authenticated stream to the issuer, which has sent its hello.
-struct Channel {
+/// An authenticated stream to the issuer, on which its hello has been received.
+struct IssuerChannel {
     connection: Connection,
-    stream: Box<dyn Stream>,
+    stream: Box<dyn DuplexStream>,
     hello: Vec<u8>,
     relay: Option<PeerAddress>,
-    _tunnel: Option<Opened>,
+    _tunnel: Option<TunnelGuard>,
 }
 
 impl<'a> Joiner<'a> {
@@ -127,18 +128,18 @@ impl<'a> Joiner<'a> {
         mesh_check: impl FnOnce(&[u8]) -> Result<(), String>,
         request: Vec<u8>,
     ) -> Result<Joined, JoinError> {
-        let mut channel = self.first_channel(addresses).await.map_err(JoinError::Unreachable)?;
+        let mut channel = self.open_first_channel(addresses).await.map_err(JoinError::Unreachable)?;
         let response = match mesh_check(&channel.hello) {
             Ok(()) => hello::request_join(&channel.connection, &mut channel.stream, request).await,
             Err(reason) => Err(hello::refuse(&channel.connection, &reason)),
         };
-        // The close frame tells the issuer that the response arrived.
+        // The close frame notifies the issuer that the response arrived.
         self.endpoint.close(close::JOINED.into(), b"joined");
         let _ = timeout(SHUTDOWN_GRACE, self.endpoint.wait_idle()).await;
         Ok(Joined { response: response?, relay: channel.relay })
     }
 
-    async fn first_channel(&self, addresses: &[SocketAddr]) -> Result<Channel, Vec<Attempt>> {
+    async fn open_first_channel(&self, addresses: &[SocketAddr]) -> Result<IssuerChannel, Vec<Attempt>> {
         let attempt = |(index, address): (u32, SocketAddr)| async move {
             sleep(DIAL_STAGGER * index).await;
             self.try_address(address).await.map_err(|attempt| (index, attempt))
@@ -156,7 +157,7 @@ impl<'a> Joiner<'a> {
         Err(failed.into_iter().map(|(_, attempt)| attempt).collect())
     }
 
-    async fn try_address(&self, address: SocketAddr) -> Result<Channel, Attempt> {
+    async fn try_address(&self, address: SocketAddr) -> Result<IssuerChannel, Attempt> {
         let over_udp = async {
             if !has_route(address) {
                 return Err(Failure::NoRoute);
@@ -165,7 +166,7 @@ impl<'a> Joiner<'a> {
         };
         let over_tcp = async {
             sleep(TUNNEL_DIAL_DELAY).await;
-            let tunnel = tunnel::open(&self.socket, &self.tls, self.expected(), address).await?;
+            let tunnel = tunnel::open(&self.socket, &self.tls, self.expected_node(), address).await?;
             self.open_channel(address, Some(tunnel)).await
         };
         let (mut udp, mut tcp) = (Failure::Timeout, Failure::Timeout);
@@ -176,26 +177,39 @@ impl<'a> Joiner<'a> {
         }
     }
 
-    /// Without a ticket only the issuer is of use.
-    fn expected(&self) -> Option<NodeId> {
+    /// Returns the node that must respond. Without a ticket it must be the issuer; with one, any member can
+    /// relay.
+    fn expected_node(&self) -> Option<NodeId> {
         self.ticket.is_none().then_some(self.issuer)
     }
 
-    async fn open_channel(&self, address: SocketAddr, tunnel: Option<Opened>) -> Result<Channel, Failure> {
+    async fn open_channel(
+        &self,
+        address: SocketAddr,
+        tunnel: Option<TunnelGuard>,
+    ) -> Result<IssuerChannel, Failure> {
         let remote = tunnel.as_ref().map_or(address, |tunnel| tunnel.address);
         let connection =
-            endpoint::connect_one(&self.endpoint, remote, &tls::name_of(self.expected())).await?;
-        let node = tls::peer_of(&connection).ok_or_else(|| Failure::Other("it showed no key".to_owned()))?;
+            endpoint::connect_one(&self.endpoint, remote, &tls::server_name_or_any(self.expected_node()))
+                .await?;
+        let node = tls::connection_peer(&connection)
+            .ok_or_else(|| Failure::Other("the peer presented no key".to_owned()))?;
         let greeted = hello::await_greeting(&connection).await;
         let (mut stream, hello, can_introduce) =
             greeted.map_err(|error| Failure::Other(error.to_string()))?;
         let Some((token_hash, mesh_check)) = self.ticket.filter(|_| node != self.issuer) else {
-            return Ok(Channel { connection, stream: Box::new(stream), hello, relay: None, _tunnel: tunnel });
+            return Ok(IssuerChannel {
+                connection,
+                stream: Box::new(stream),
+                hello,
+                relay: None,
+                _tunnel: tunnel,
+            });
         };
         mesh_check(&hello).map_err(Failure::OtherNode)?;
         if !can_introduce {
             return Err(Failure::OtherNode(
-                "it cannot relay: it is of an older version, or a satellite".to_owned(),
+                "it cannot relay: it runs an older version, or is a satellite".to_owned(),
             ));
         }
         let introduced = async {
@@ -208,18 +222,21 @@ impl<'a> Joiner<'a> {
         match timeout(3 * HELLO_DEADLINE, introduced).await {
             Ok(Ok((hello, stream))) => {
                 let relay = Some(PeerAddress { node, addresses: vec![address] });
-                Ok(Channel { connection, stream: Box::new(stream), hello, relay, _tunnel: tunnel })
+                Ok(IssuerChannel { connection, stream: Box::new(stream), hello, relay, _tunnel: tunnel })
             }
             Ok(Err(NetError::Refused(reason))) => {
                 Err(Failure::OtherNode(reason.trim_start_matches(REFUSED_BY_PEER).to_owned()))
             }
             Ok(Err(error)) => Err(Failure::OtherNode(error.to_string())),
-            Err(_) => Err(Failure::OtherNode("the issuer did not respond through it".to_owned())),
+            Err(_) => Err(Failure::OtherNode(
+                "timed out waiting for the issuer to respond through that node".to_owned(),
+            )),
         }
     }
 }
 
-/// Connecting a UDP socket looks the route up, and sends nothing.
+/// Returns whether the host has a route to `address`. Connecting a UDP socket looks up the route without
+/// sending anything.
 fn has_route(address: SocketAddr) -> bool {
     let any: IpAddr =
         if address.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };

@@ -1,17 +1,16 @@
-//! The drivers of the mesh: quinn links, verified blobs, discovery and gossip.
+//! The mesh's network layer: QUIC links (quinn), verified blobs, peer discovery and gossip.
 //!
-//! This crate decides nothing about placement or membership. It keeps one admitted quinn
-//! connection a pair of nodes, carries datagrams and streams over it, serves and fetches
-//! blobs, and lets libp2p find peers and spread records. Whom to admit, whom to dial and
-//! what to do with what arrives is the node's: it implements [`Gate`] and reads
-//! [`NetEvent`]s.
+//! This crate makes no placement or membership decisions. It maintains one admitted QUIC connection per pair
+//! of nodes, carries datagrams and streams over it, serves and fetches blobs, and uses libp2p to discover
+//! peers and spread records. The node decides which peers to admit and dial, and handles incoming traffic, by
+//! implementing [`Gate`] and reading [`NetEvent`]s.
 //!
-//! - Nothing passes before both sides admitted one another: the hello exchange is the
-//!   first thing on every connection, and libp2p's allow-list is filled from it alone.
-//! - Every queue has a bound ([`limit`]). When the node is slower than the network,
-//!   datagrams and gossip are dropped and counted; streams wait; link changes are never lost.
-//! - One port number: quinn on UDP; libp2p and the fallback for blocked UDP on TCP.
-//! - A link keeps its streams when its path changes: direct, tunnelled, or relayed by members.
+//! - No traffic passes until both sides have admitted each other. Every connection starts with the hello
+//!   exchange, and only that exchange adds peers to libp2p's allow-list.
+//! - Every queue is bounded (see [`limit`]). When the node cannot keep up with the network, datagrams and
+//!   gossip are dropped and counted, streams wait, and link changes are never lost.
+//! - One port number is used: UDP for quinn, and TCP for libp2p and the fallback for blocked UDP.
+//! - A link keeps its streams when its path changes between direct, tunnelled, and relayed by members.
 //!
 //! ```no_run
 //! use orbweave_model::{Hash, MeshId, NodeId};
@@ -85,7 +84,7 @@ pub use reach::{Reach, reach};
 pub use stream::{RecvStream, SendStream, StreamKind};
 pub use tls::install_crypto_provider;
 
-/// How the reason of a refusal begins that came from the peer.
+/// The prefix of a refusal reason that was sent by the peer.
 pub const REFUSED_BY_PEER: &str = "by the peer: ";
 
 use bytes::Bytes;
@@ -96,116 +95,120 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// What a node's network needs to know.
+/// The configuration of a node's network.
 pub struct NetConfig {
-    /// The node's one key.
+    /// The node's secret key, used for both TLS and libp2p.
     pub secret: SecretKey,
-    /// The mesh: names the private protocols and topics.
+    /// The id of the mesh, which is part of the names of its private protocols and topics.
     pub mesh: MeshId,
-    /// The node's zone: names the topic of gossip, which stays within it.
+    /// The node's zone. It selects the gossip topic, so gossip stays within the zone.
     pub zone: String,
-    /// Where to listen: UDP for quinn and TCP for libp2p, the same port number. Port 0 picks one.
+    /// The listen address. quinn (UDP) and libp2p (TCP) use the same port number. Port 0 selects a free port.
     pub listen: SocketAddr,
-    /// Whether to look for peers on the local network.
+    /// Whether to discover peers on the local network with mDNS.
     pub mdns: bool,
     /// Whether to publish and receive gossip. Correctness never depends on it.
     pub gossip: bool,
-    /// Where blobs are kept.
+    /// The directory in which blobs are stored.
     pub blob_dir: PathBuf,
-    /// The node's decisions.
+    /// The node's callbacks for admission and access control.
     pub gate: Arc<dyn Gate>,
 }
 
-/// What only the node can decide. Calls come from any thread and should return at once.
+/// Callbacks through which the node makes admission and access decisions. They may be called from any thread
+/// and should not block.
 pub trait Gate: Send + Sync + 'static {
-    /// Our certificate and protocol version, at most [`limit::HELLO_BYTES_MAX`].
+    /// Returns this node's hello: its certificate and protocol version, in at most [`limit::HELLO_BYTES_MAX`]
+    /// bytes.
     fn hello(&self) -> Vec<u8>;
 
-    /// Whether the peer with this key and hello is a member. The reason is told to the peer.
+    /// Checks that the peer with this key and hello is a member. An error is sent to the peer as the reason
+    /// for the refusal.
     fn admit(&self, peer: NodeId, hello: &[u8]) -> Result<(), String>;
 
-    /// A stranger presents a ticket's token and gets its certificate, or a reason.
+    /// Handles a join request, in which a new node presents a ticket's token. Returns the node's certificate,
+    /// or the reason for the refusal.
     fn join(&self, peer: NodeId, request: &[u8]) -> BoxFuture<'static, Result<Vec<u8>, String>>;
 
-    /// Whether this peer may have this blob. Asked on every get.
+    /// Returns whether the peer may download this blob. Called for every request.
     fn may_get(&self, peer: NodeId, hash: Hash) -> bool;
 
-    /// Takes a stream as it arrives, on the link's own task, or gives it back to become
-    /// [`NetEvent::Stream`]. Whoever wants the shortest way spawns its handler here.
+    /// Handles an incoming stream on the link's own task, or returns it to be delivered as
+    /// [`NetEvent::Stream`]. For the lowest latency, spawn the stream's handler here.
     fn take_stream(&self, stream: IncomingStream) -> Option<IncomingStream> {
         Some(stream)
     }
 
-    /// Whether this node issued an unexpired ticket whose token has this hash.
+    /// Returns whether this node issued an unexpired ticket whose token has this hash.
     #[doc(hidden)]
     fn has_ticket(&self, _token_hash: Hash) -> BoxFuture<'static, bool> {
         Box::pin(async { false })
     }
 
-    /// A peer that cannot be linked proved that it is alive.
+    /// Notifies the node that a peer to which no link is possible has proved that it is alive.
     #[doc(hidden)]
-    fn heard_indirectly(&self, _peer: NodeId) {}
+    fn handle_alive_without_link(&self, _peer: NodeId) {}
 }
 
 /// A stream that an admitted peer opened.
 #[derive(Debug)]
 pub struct IncomingStream {
-    /// Who opened it, by its key.
+    /// The authenticated peer that opened the stream.
     pub peer: NodeId,
-    /// What it is for.
+    /// The purpose of the stream.
     pub kind: StreamKind,
-    /// Towards the peer.
+    /// The sending half.
     pub send: SendStream,
-    /// From the peer.
+    /// The receiving half.
     pub recv: RecvStream,
 }
 
-/// A node and where it may be reached.
+/// A node's id and the addresses at which it may be reachable.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PeerAddress {
-    /// Who is expected there; nobody else is accepted.
+    /// The expected node. A connection to any other node is rejected.
     pub node: NodeId,
-    /// UDP addresses for quinn; the TCP ports of libp2p have the same numbers.
+    /// UDP addresses for quinn. libp2p uses the same port numbers over TCP.
     pub addresses: Vec<SocketAddr>,
 }
 
-/// What happened on the network.
+/// An event that the network reports to the node.
 #[derive(Debug)]
 pub enum NetEvent {
-    /// Both sides admitted one another.
+    /// A link was established: both sides admitted each other.
     LinkUp {
-        /// The peer, by its key.
+        /// The authenticated peer.
         peer: NodeId,
-        /// Where the peer listens; an unspecified address if the link is relayed or tunnelled.
+        /// The peer's listen address, or an unspecified address if the link is relayed or tunnelled.
         remote: SocketAddr,
-        /// Round-trip time at first sight.
+        /// The round-trip time when the link was established.
         rtt: Duration,
     },
-    /// The link is gone: closed, reset or silent for too long.
+    /// A link was closed or reset, or it timed out.
     LinkDown {
         /// The peer.
         peer: NodeId,
     },
-    /// A link did not come about because one side refused the other.
+    /// A link was not established because one side refused the other.
     Refused {
-        /// The peer, where its key is known.
+        /// The peer, if its key is known.
         peer: Option<NodeId>,
-        /// In words; begins with [`REFUSED_BY_PEER`] when it was the peer that refused.
+        /// A human-readable reason. Starts with [`REFUSED_BY_PEER`] if the peer refused.
         reason: String,
     },
-    /// A datagram of an admitted peer.
+    /// A datagram arrived from an admitted peer.
     Datagram {
         /// The peer.
         peer: NodeId,
-        /// At most [`orbweave_model::limit::DATAGRAM_BYTES_MAX`].
+        /// The payload, of at most [`orbweave_model::limit::DATAGRAM_BYTES_MAX`] bytes.
         bytes: Bytes,
     },
-    /// A message that some member published, from whoever forwarded it.
+    /// A gossip message arrived. It may have been forwarded by a member other than its publisher.
     Gossip {
-        /// At most [`limit::GOSSIP_BYTES_MAX`].
+        /// The payload, of at most [`limit::GOSSIP_BYTES_MAX`] bytes.
         bytes: Bytes,
     },
-    /// mDNS, Kademlia or identify know where a node may be reached. Nothing is verified yet.
+    /// mDNS, Kademlia or identify discovered addresses of a node. They are not verified yet.
     Found {
         /// The node and its addresses.
         peer: PeerAddress,
@@ -214,11 +217,11 @@ pub enum NetEvent {
     Stream {
         /// The peer.
         peer: NodeId,
-        /// What it is for.
+        /// The purpose of the stream.
         kind: StreamKind,
-        /// Towards the peer.
+        /// The sending half.
         send: SendStream,
-        /// From the peer.
+        /// The receiving half.
         recv: RecvStream,
     },
 }

@@ -1,119 +1,123 @@
-//! Every bound of this crate by name. A peer cannot make us pass one.
+//! The limits and timeouts of this crate. No peer can cause a limit to be exceeded.
 
 use std::time::Duration;
 
-/// A node's hello or a stranger's request to join.
+/// Maximum size of a node's hello, or of a join request.
 pub const HELLO_BYTES_MAX: usize = 8 * 1024;
-/// The answer to a stranger's request: its certificate and what it needs to know of the mesh.
+/// Maximum size of the response to a join request, which holds the certificate and information about the
+/// mesh.
 pub const JOIN_REPLY_BYTES_MAX: usize = 64 * 1024;
-/// From the first packet of a handshake to the end of the hello exchange.
+/// Timeout from the first packet of a handshake to the end of the hello exchange.
 pub const HELLO_DEADLINE: Duration = Duration::from_secs(5);
-/// How long the issuer of a ticket may take for its decision.
+/// Timeout for the issuer of a ticket to decide on a join request.
 pub const JOIN_DEADLINE: Duration = Duration::from_secs(30);
-/// A reason that travels in a close frame.
+/// Maximum length of the reason in a close frame.
 pub const REASON_BYTES_MAX: usize = 512;
-/// Handshakes and hellos under way that others began; more are refused.
+/// Maximum number of incoming handshakes and hello exchanges in progress. Further ones are refused.
 pub const HANDSHAKES_MAX: usize = 64;
-/// From so many handshakes on a stranger has to show that its address is its own.
+/// Number of handshakes in progress above which a new peer must validate its address with a QUIC Retry.
 pub const HANDSHAKES_BEFORE_RETRY: usize = 16;
-/// Dials under way.
+/// Maximum number of dials in progress.
 pub const DIALS_MAX: usize = 64;
-/// How long one address may take to answer a dial.
+/// Timeout for dialling one address.
 pub const DIAL_DEADLINE: Duration = Duration::from_secs(3);
-/// How long a dial waits before it tries the next address beside the first.
+/// Delay before a dial tries the next address in parallel with the previous ones.
 pub const DIAL_STAGGER: Duration = Duration::from_millis(250);
-/// How long a dial gives UDP before it looks for a relay.
+/// Time that a dial waits for UDP before it searches for a relay.
 pub(crate) const RELAY_DIAL_DELAY: Duration = Duration::from_millis(300);
-/// How long a dial gives UDP and relays before it opens a tunnel.
+/// Time that a dial waits for UDP and relays before it opens a tunnel.
 pub(crate) const TUNNEL_DIAL_DELAY: Duration = Duration::from_secs(1);
-/// Tunnels being opened for existing links.
+/// Maximum number of tunnels being opened concurrently for existing links.
 pub(crate) const TUNNEL_DIALS_MAX: usize = 16;
-/// Incoming tunnels whose peer is not linked yet.
-pub(crate) const STRANGER_TUNNELS_MAX: usize = 128;
-/// The same from one IPv4 address or IPv6 /64.
-pub(crate) const STRANGER_TUNNELS_PER_SOURCE_MAX: usize = 24;
-/// How long the path of a closed link is kept, so that the close frame can take it.
+/// Maximum number of incoming tunnels whose peer is not linked yet.
+pub(crate) const UNLINKED_TUNNELS_MAX: usize = 128;
+/// Maximum number of incoming tunnels from one IPv4 address or IPv6 /64 whose peer is not linked yet.
+pub(crate) const UNLINKED_TUNNELS_PER_SOURCE_MAX: usize = 24;
+/// Time for which the path of a closed link is kept, so that the close frame can still be sent on it.
 pub(crate) const CLOSE_GRACE: Duration = Duration::from_millis(20);
-/// Tunnels to one peer; the oldest makes room.
+/// Maximum number of tunnels to one peer. At the limit, a new tunnel closes the oldest.
 pub(crate) const TUNNELS_PER_PEER_MAX: usize = 4;
-/// A tunnel closes after this long without a datagram, or without a link to its peer.
+/// Time without a datagram, or without a link to the peer, after which a tunnel closes.
 pub(crate) const TUNNEL_IDLE_TIMEOUT: Duration = Duration::from_secs(45);
-/// Datagrams queued for one tunnel.
+/// Maximum number of datagrams queued for one tunnel.
 pub(crate) const TUNNEL_QUEUE_PACKETS: usize = 512;
-/// One datagram in a tunnel.
+/// Maximum size of one datagram in a tunnel.
 pub(crate) const TUNNEL_DATAGRAM_BYTES_MAX: usize = 2_048;
-/// Packets from tunnels that wait for quinn.
+/// Maximum number of packets from tunnels that are queued for quinn.
 pub(crate) const INBOX_PACKETS_MAX: usize = 2_048;
-/// The receive buffer requested for the UDP socket.
+/// The receive buffer size requested for the UDP socket.
 pub(crate) const UDP_BUFFER_BYTES: usize = 4 * 1024 * 1024;
-/// The largest QUIC packet. With a frame around it, it still fits an MTU of 1,500 bytes over IPv6.
+/// Maximum size of a QUIC packet. Wrapped in a path frame, it still fits an MTU of 1,500 bytes over IPv6.
 pub(crate) const PACKET_BYTES_MAX: u16 = 1_420;
-/// Bytes relayed in each direction for a joiner.
+/// Maximum number of bytes relayed in each direction for a joining node.
 pub(crate) const INTRODUCTION_BYTES_MAX: u64 = 128 * 1024;
-/// Pushed records and introductions in progress on one link, in each direction.
+/// Maximum number of gossip pushes and introductions in progress on one link, in each direction.
 pub(crate) const INTERNAL_STREAMS_MAX: usize = 64;
-/// How long pushing one record over a link may take.
+/// Timeout for pushing one gossip message over a link.
 pub(crate) const PUSH_DEADLINE: Duration = Duration::from_secs(10);
-/// A peer that quinn did not reach is asked over TCP once in this time, to tell a firewall from a death.
+/// Minimum interval between TCP probes of a peer that QUIC did not reach. The probe distinguishes blocked UDP
+/// from a peer that is down.
 pub const REACH_AGAIN: Duration = Duration::from_secs(60);
-/// Links of one node.
+/// Maximum number of links per node.
 pub const LINKS_MAX: usize = orbweave_model::limit::MEMBERS_MAX;
-/// Streams that a peer has open towards us.
+/// Maximum number of concurrent streams that a peer may open to this node.
 pub const STREAMS_PER_LINK_MAX: u32 = 256;
-/// How long a peer may take to name the kind of a stream that it opened.
+/// Timeout for a peer to send the kind byte of a stream that it opened.
 pub const STREAM_KIND_DEADLINE: Duration = Duration::from_secs(5);
-/// Unread bytes of one stream: a bandwidth-delay product of 1.5 MB, and capacity for loss recovery.
+/// Receive window of one stream. It covers a bandwidth-delay product of 1.5 MB, with headroom for loss
+/// recovery.
 pub const STREAM_WINDOW_BYTES: u32 = 4 * 1024 * 1024;
-/// Unread bytes of one link: the windows of all blob fetches from one peer, and capacity for calls.
+/// Receive window of one link. It covers the windows of all blob fetches from one peer, with headroom for
+/// calls.
 pub const LINK_WINDOW_BYTES: u32 = 24 * 1024 * 1024;
-/// Unread bytes of a connection whose peer is not admitted yet.
+/// Receive window of a connection whose peer is not admitted yet.
 pub const STRANGER_WINDOW_BYTES: u32 = 64 * 1024;
-/// Bytes that we hold for one peer until it acknowledges them.
+/// Maximum number of unacknowledged bytes buffered for one peer.
 pub const SEND_WINDOW_BYTES: u64 = 24 * 1024 * 1024;
-/// Datagrams, in bytes, that wait for us or for the wire; the oldest go first.
+/// Size of each of the datagram send and receive buffers. When one is full, its oldest datagrams are dropped.
 pub const DATAGRAM_BUFFER_BYTES: usize = 256 * 1024;
-/// A link without any packet for so long is down.
+/// Time without any packet after which a link is considered down.
 pub const LINK_IDLE_TIMEOUT: Duration = Duration::from_secs(600);
-/// A silent link says so often that it lives.
+/// Interval between keep-alive packets on an idle link.
 pub const KEEP_ALIVE: Duration = Duration::from_secs(15);
-/// How long a node that stops waits for its peers to acknowledge the good-bye.
+/// Time that a node waits during shutdown for its peers to acknowledge the close.
 pub const SHUTDOWN_GRACE: Duration = Duration::from_millis(500);
-/// Two connections of one pair that were made within this time were dialled at once. About this far
-/// apart the two sides may judge differently, and the link is made anew.
+/// Two connections between the same nodes that are made within this time count as simultaneous dials. If they
+/// are about this far apart, the two sides may decide differently, and the link is re-established.
 pub const SIMULTANEOUS_WINDOW: Duration = Duration::from_secs(5);
-/// How long a link whose connection was superseded waits for the one that superseded it.
+/// Time that a link whose connection was superseded waits for the replacement connection.
 pub const SUPERSEDED_GRACE: Duration = Duration::from_secs(2);
-/// How long a connection stays open after another took over from it: as long as a call usually may take.
+/// Time that a superseded connection stays open. It matches the usual time limit of a call.
 pub const SUPERSEDED_LINGER: Duration = Duration::from_secs(30);
-/// Events that wait for the node.
+/// Maximum number of events queued for the node.
 pub const EVENTS_MAX: usize = 4096;
-/// Blobs that are served at once, to everybody and to one peer.
+/// Maximum number of blobs served concurrently, across all peers.
 pub const BLOB_SERVES_MAX: usize = 64;
-/// Blobs that are served to one peer at once.
+/// Maximum number of blobs served concurrently to one peer.
 pub const BLOB_SERVES_PER_PEER_MAX: usize = 8;
-/// How long serving one blob may take.
+/// Timeout for serving one blob.
 pub const BLOB_SERVE_DEADLINE: Duration = Duration::from_secs(900);
-/// Blobs that are fetched at once.
+/// Maximum number of concurrent blob fetches.
 pub const BLOB_FETCHES_MAX: usize = 16;
-/// Blobs that are fetched from one peer at once: it may send them as slowly as it likes.
+/// Maximum number of concurrent blob fetches from one peer, which may send arbitrarily slowly.
 pub const BLOB_FETCHES_PER_PEER_MAX: usize = 4;
-/// A provider that sends nothing for so long is given up for the next.
+/// Time without data from a provider after which a fetch moves on to the next provider.
 pub const BLOB_STALL_MAX: Duration = Duration::from_secs(10);
-/// Commands that wait for libp2p.
+/// Maximum number of commands queued for the libp2p task.
 pub const DISCOVERY_COMMANDS_MAX: usize = 1024;
-/// Messages that wait to be published.
+/// Maximum number of gossip messages queued for publishing.
 pub const PUBLISH_QUEUE_MAX: usize = 1024;
-/// One gossip message.
+/// Maximum size of one gossip message.
 pub const GOSSIP_BYTES_MAX: usize = 64 * 1024;
-/// Peers whose addresses were told to the node lately.
+/// Maximum number of discovered peers that are remembered as recently reported to the node.
 pub const FOUND_MAX: usize = 1024;
-/// The same addresses of the same peer are told again after this time.
+/// Minimum time before the same addresses of a discovered peer are reported again.
 pub const FOUND_AGAIN: Duration = Duration::from_secs(30);
-/// libp2p connections, established, all together.
+/// Maximum total number of established libp2p connections.
 pub const LIBP2P_CONNECTIONS_MAX: u32 = 1024;
-/// libp2p connections being made, in each direction.
+/// Maximum number of pending libp2p connections in each direction.
 pub const LIBP2P_PENDING_MAX: u32 = 64;
-/// Streams of one libp2p connection.
+/// Maximum number of streams on one libp2p connection.
 pub const LIBP2P_STREAMS_MAX: usize = 64;
-/// No libp2p connection is taken while the process uses more than this share of the machine's memory.
+/// Fraction of the machine's memory that the process may use before new libp2p connections are refused.
 pub const LIBP2P_MEMORY_SHARE_MAX: f64 = 0.9;

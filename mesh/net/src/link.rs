@@ -1,4 +1,4 @@
-//! The table of links: one connection a pair, whoever dialled.
+//! The table of links, which holds one connection per peer regardless of which side dialled.
 
 use crate::hello::{Admitted, Features, close};
 use crate::ip::canonical;
@@ -23,20 +23,20 @@ pub(crate) struct Link {
     pub(crate) connection: quinn::Connection,
     /// The connection's remote address at admission.
     pub(crate) home: SocketAddr,
-    /// Where the peer listens, unless the handshake was relayed or tunnelled.
+    /// The peer's listen address, unless the handshake was relayed or tunnelled.
     pub(crate) address: Option<SocketAddr>,
-    /// The peer's, if both sides exchange path frames.
+    /// The peer's features, if both sides support path frames.
     pub(crate) features: Option<Features>,
-    /// Records being pushed to the peer.
+    /// Permits for gossip messages being pushed to the peer.
     pub(crate) pushes: Arc<Semaphore>,
-    /// Pushes and introductions being received from it.
+    /// Permits for gossip pushes and introductions being received from the peer.
     pub(crate) internal_streams: Arc<Semaphore>,
-    /// Blobs that this peer may be served at once.
+    /// Permits for blobs being served to the peer.
     pub(crate) blob_serves: Arc<Semaphore>,
-    /// Blobs that may be fetched from it at once.
+    /// Permits for blobs being fetched from the peer.
     pub(crate) blob_fetches: Semaphore,
-    facts: Facts,
-    /// The connection that this one took over from, until it is let go.
+    origin: ConnectionOrigin,
+    /// The connection that this one superseded, until it is closed.
     superseded: Mutex<Option<Arc<Link>>>,
 }
 
@@ -52,7 +52,7 @@ impl Link {
             internal_streams: Arc::new(Semaphore::new(INTERNAL_STREAMS_MAX)),
             blob_serves: Arc::new(Semaphore::new(BLOB_SERVES_PER_PEER_MAX)),
             blob_fetches: Semaphore::new(BLOB_FETCHES_PER_PEER_MAX),
-            facts: Facts { boot: admitted.boot, dialler, since: Instant::now() },
+            origin: ConnectionOrigin { boot: admitted.boot, dialler, established_at: Instant::now() },
             superseded: Mutex::default(),
         }
     }
@@ -61,49 +61,50 @@ impl Link {
         self.connection.close_reason().is_none()
     }
 
-    /// Until now the peer was a stranger and had next to nothing.
+    /// Raises the minimal receive window and stream limit that applied before admission.
     pub(crate) fn raise_limits(&self) {
         self.connection.set_receive_window(LINK_WINDOW_BYTES.into());
         self.connection.set_max_concurrent_bi_streams(STREAMS_PER_LINK_MAX.into());
     }
 
     pub(crate) fn dialled_here(&self) -> bool {
-        self.facts.dialler != self.peer
+        self.origin.dialler != self.peer
     }
 
     pub(crate) fn superseded(&self) -> MutexGuard<'_, Option<Arc<Link>>> {
         self.superseded.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn is(&self, other: &Link) -> bool {
+    fn is_same_connection(&self, other: &Link) -> bool {
         self.connection.stable_id() == other.connection.stable_id()
     }
 }
 
-/// What the tie-break looks at.
+/// The attributes of a connection that decide the tie-break between two connections to one peer.
 #[derive(Debug, Clone, Copy)]
-struct Facts {
+struct ConnectionOrigin {
     boot: u64,
     dialler: NodeId,
-    since: Instant,
+    established_at: Instant,
 }
 
-/// What becomes of a new connection when there is one already.
+/// The outcome of the tie-break between a new connection and an existing one to the same peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum TieBreak {
-    /// Both dialled at once, and the old one wins.
+    /// Both sides dialled simultaneously, and the existing connection wins.
     KeepOld,
-    /// Both dialled at once, and the new one wins: nobody needs to know.
+    /// Both sides dialled simultaneously, and the new connection wins. No event is emitted.
     Swap,
-    /// The peer restarted, or gave the old one up: down, and up again.
+    /// The peer restarted or abandoned the existing connection. The link is reported as down and then up.
     Replace,
 }
 
-/// Both sides decide alike, whichever connection each of them saw first: at once
-/// dialled connections differ in their dialler, and the lower one's stays.
-fn tie_break(old: &Facts, new: &Facts) -> TieBreak {
-    let at_once = new.since.saturating_duration_since(old.since) < SIMULTANEOUS_WINDOW;
-    if old.boot != new.boot || old.dialler == new.dialler || !at_once {
+/// Decides between two connections to one peer. Both sides reach the same result, whichever connection each
+/// saw first: of two simultaneous dials, the one by the lower node id wins.
+fn tie_break(old: &ConnectionOrigin, new: &ConnectionOrigin) -> TieBreak {
+    let is_simultaneous =
+        new.established_at.saturating_duration_since(old.established_at) < SIMULTANEOUS_WINDOW;
+    if old.boot != new.boot || old.dialler == new.dialler || !is_simultaneous {
         TieBreak::Replace
     } else if old.dialler < new.dialler {
         TieBreak::KeepOld
@@ -112,24 +113,24 @@ fn tie_break(old: &Facts, new: &Facts) -> TieBreak {
     }
 }
 
-/// What an installation changed, in the order in which it is to be told.
+/// The result of adding a connection to the link table, which determines the events to emit.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Installed {
-    /// The peer was not linked.
+pub(crate) enum InstallOutcome {
+    /// The peer was not linked before.
     Up,
-    /// The peer is linked as before, over this connection; the other one is let go later.
+    /// The peer stays linked, over the new connection. The old connection is closed later.
     Swapped,
-    /// The peer is linked as before, over the other connection. It may not know of that yet, and
-    /// use this one until then.
+    /// The peer stays linked over the existing connection. It may use the new one until it learns of the
+    /// existing one.
     Spare,
-    /// The old link is gone, this is a new one.
+    /// The old link was closed and replaced by a new link.
     Replaced,
-    /// This connection was closed; the peer is linked over another, or the table is full.
+    /// The new connection was closed, because the peer is linked over another one or the table is full.
     Refused,
 }
 
-/// All links. Reads are cheap; whoever changes the table holds `changes` until the
-/// events are sent, so that they are told in the order in which they happened.
+/// The table of all links. Reads are cheap. A writer holds `changes` until it has sent its events, so that
+/// events are emitted in the order of the changes.
 #[derive(Debug, Default)]
 pub(crate) struct Links {
     table: RwLock<BTreeMap<NodeId, Arc<Link>>>,
@@ -139,7 +140,7 @@ pub(crate) struct Links {
 }
 
 impl Links {
-    /// The link to a peer, if it is up.
+    /// Returns the link to a peer, if it is up.
     pub(crate) fn get(&self, peer: &NodeId) -> Option<Arc<Link>> {
         self.read().get(peer).filter(|link| link.is_alive()).cloned()
     }
@@ -152,35 +153,35 @@ impl Links {
         self.read().values().cloned().collect()
     }
 
-    /// Puts a link in. The caller holds `changes`.
-    pub(crate) fn install(&self, link: &Arc<Link>) -> Installed {
+    /// Adds a link to the table, resolving a conflict with an existing one. The caller must hold `changes`.
+    pub(crate) fn install(&self, link: &Arc<Link>) -> InstallOutcome {
         let mut table = self.table.write().unwrap_or_else(PoisonError::into_inner);
-        let verdict = match table.get(&link.peer) {
+        let outcome = match table.get(&link.peer) {
             None if table.len() >= LINKS_MAX => {
                 link.connection.close(close::BUSY.into(), b"this node takes no more links");
-                return Installed::Refused;
+                return InstallOutcome::Refused;
             }
-            None => Installed::Up,
-            Some(old) => match tie_break(&old.facts, &link.facts) {
+            None => InstallOutcome::Up,
+            Some(old) => match tie_break(&old.origin, &link.origin) {
                 TieBreak::KeepOld if old.is_alive() && link.dialled_here() => {
                     self.supersede(old, Arc::clone(link));
-                    return Installed::Spare;
+                    return InstallOutcome::Spare;
                 }
                 TieBreak::KeepOld if old.is_alive() => {
-                    // The peer waits for our verdict, and has not used it.
+                    // The peer is waiting for our verdict, so it has not used this connection.
                     link.connection.close(close::SUPERSEDED.into(), b"superseded");
-                    return Installed::Refused;
+                    return InstallOutcome::Refused;
                 }
-                TieBreak::KeepOld | TieBreak::Swap => Installed::Swapped,
-                TieBreak::Replace => Installed::Replaced,
+                TieBreak::KeepOld | TieBreak::Swap => InstallOutcome::Swapped,
+                TieBreak::Replace => InstallOutcome::Replaced,
             },
         };
         match table.insert(link.peer, Arc::clone(link)) {
-            Some(old) if verdict == Installed::Swapped => self.supersede(link, old),
+            Some(old) if outcome == InstallOutcome::Swapped => self.supersede(link, old),
             Some(old) => self.close(&old),
             None => {}
         }
-        verdict
+        outcome
     }
 
     fn supersede(&self, link: &Link, old: Arc<Link>) {
@@ -189,36 +190,36 @@ impl Links {
         }
     }
 
-    /// Closes what a link took over from.
-    pub(crate) fn let_go(&self, link: &Link) {
+    /// Closes the connection that `link` superseded, if any.
+    pub(crate) fn close_superseded(&self, link: &Link) {
         let old = link.superseded().take();
         if let Some(old) = old {
             self.close(&old);
         }
     }
 
-    /// Closes a connection that another took over from, and counts what went over it.
+    /// Closes a superseded connection, and adds its traffic to the totals.
     fn close(&self, link: &Link) {
-        self.let_go(link);
+        self.close_superseded(link);
         link.connection.close(close::SUPERSEDED.into(), b"superseded");
-        self.account(link);
+        self.add_to_totals(link);
     }
 
-    /// Takes a link out if it is still the one in the table. The caller holds `changes`.
+    /// Removes a link if it is still the current one for its peer. The caller must hold `changes`.
     pub(crate) fn remove(&self, link: &Link) -> bool {
         let mut table = self.table.write().unwrap_or_else(PoisonError::into_inner);
-        if !table.get(&link.peer).is_some_and(|current| current.is(link)) {
+        if !table.get(&link.peer).is_some_and(|current| current.is_same_connection(link)) {
             return false;
         }
         if let Some(link) = table.remove(&link.peer) {
-            self.let_go(&link);
-            self.account(&link);
+            self.close_superseded(&link);
+            self.add_to_totals(&link);
         }
         true
     }
 
-    /// UDP bytes sent and received by all links so far.
-    pub(crate) fn bytes(&self) -> (u64, u64) {
+    /// Returns the total UDP bytes sent and received on all links, including closed ones.
+    pub(crate) fn total_bytes(&self) -> (u64, u64) {
         let mut sent = self.sent_by_closed.load(Ordering::Relaxed);
         let mut received = self.received_by_closed.load(Ordering::Relaxed);
         let mut add = |link: &Link| {
@@ -233,7 +234,7 @@ impl Links {
         (sent, received)
     }
 
-    fn account(&self, link: &Link) {
+    fn add_to_totals(&self, link: &Link) {
         let stats = link.connection.stats();
         self.sent_by_closed.fetch_add(stats.udp_tx.bytes, Ordering::Relaxed);
         self.received_by_closed.fetch_add(stats.udp_rx.bytes, Ordering::Relaxed);
@@ -244,12 +245,12 @@ impl Links {
     }
 }
 
-/// The round-trip time as quinn measured it.
+/// Returns the round-trip time measured by quinn.
 pub(crate) fn rtt(link: &Link) -> Duration {
     link.connection.rtt()
 }
 
-pub(crate) async fn open_on(link: &Link, kind: StreamKind) -> Result<(SendStream, RecvStream), NetError> {
+pub(crate) async fn open_stream(link: &Link, kind: StreamKind) -> Result<(SendStream, RecvStream), NetError> {
     let broken = |e: ConnectionError| NetError::LinkBroken { peer: link.peer, why: e.to_string() };
     let (send, recv) = link.connection.open_bi().await.map_err(broken)?;
     Ok((SendStream::opened(send, kind), RecvStream::new(recv)))

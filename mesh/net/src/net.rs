@@ -1,4 +1,4 @@
-//! The handle that the node holds, and the tasks behind it.
+//! The [`Net`] handle, and the startup of its background tasks.
 
 mod addresses;
 mod dial;
@@ -9,13 +9,13 @@ mod path_task;
 mod tunnel_listener;
 
 use crate::blob::{BlobPieces, BlobStore};
-use crate::counters::{Counts, count};
+use crate::counters::{AtomicCounters, increment};
 use crate::discovery::{self, Discovery};
 use crate::emulated::EmulatedLinks;
-use crate::hello::{Features, Me, close};
+use crate::hello::{Features, LocalInfo, close};
 use crate::limit::{CLOSE_GRACE, EVENTS_MAX, HANDSHAKES_MAX, LINKS_MAX, SHUTDOWN_GRACE};
-use crate::link::{self, Links, open_on};
-use crate::reach::TcpOnly;
+use crate::link::{self, Links, open_stream};
+use crate::reach::TcpOnlyPeers;
 use crate::socket::{Socket, bind_udp};
 use crate::tls::{self, Tls};
 use crate::traversal::{Options, PathKind, Reason, Report};
@@ -25,7 +25,7 @@ use crate::{
 };
 use addresses::Addresses;
 use bytes::Bytes;
-use dial::Via;
+use dial::DialPaths;
 use futures::Stream;
 use orbweave_model::limit::{ADDRESSES_MAX, DATAGRAM_BYTES_MAX};
 use orbweave_model::{Hash, NodeId};
@@ -40,19 +40,19 @@ use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-/// With port 0: how many ports are tried until one is free on UDP and on TCP.
+/// Maximum number of attempts to find a port that is free on both UDP and TCP, when listening on port 0.
 const FREE_PORT_TRIES: u32 = 32;
 
-/// A node's network. Clones are the same network; [`Net::shutdown`] ends it.
+/// A handle to a node's network. Clones refer to the same network, which runs until [`Net::shutdown`].
 #[derive(Clone)]
 pub struct Net {
     shared: Arc<Shared>,
 }
 
-/// What the tasks have in common.
+/// State shared by the network's tasks.
 pub(crate) struct Shared {
     pub(crate) id: NodeId,
-    pub(crate) me: Me,
+    pub(crate) local_info: LocalInfo,
     pub(crate) options: Options,
     pub(crate) gate: Arc<dyn Gate>,
     pub(crate) tls: Tls,
@@ -67,9 +67,9 @@ pub(crate) struct Shared {
     pub(crate) events: mpsc::Sender<NetEvent>,
     pub(crate) discovery: discovery::Handle,
     pub(crate) blobs: BlobStore,
-    pub(crate) counts: Arc<Counts>,
+    pub(crate) counts: Arc<AtomicCounters>,
     pub(crate) dials: Mutex<BTreeSet<NodeId>>,
-    pub(crate) tcp_only: TcpOnly,
+    pub(crate) tcp_only: TcpOnlyPeers,
     pub(crate) stop: CancellationToken,
 }
 
@@ -90,8 +90,8 @@ impl Net {
         Self::start_with(config, Options::default()).await
     }
 
-    /// The same over emulated links. libp2p then carries nothing, since its packets would not go over
-    /// them.
+    /// Starts the network like [`Net::start`], but over emulated links. libp2p then carries no traffic,
+    /// because its packets would bypass the emulation.
     pub async fn start_over(
         links: EmulatedLinks,
         config: NetConfig,
@@ -99,7 +99,7 @@ impl Net {
         Self::start_with(config, Options { emulated: Some(links), ..Options::default() }).await
     }
 
-    /// The same with all settings.
+    /// Starts the network like [`Net::start`], with additional options.
     #[doc(hidden)]
     pub async fn start_with(
         config: NetConfig,
@@ -108,7 +108,7 @@ impl Net {
         tls::install_crypto_provider();
         let is_real = options.emulated.is_none();
         let config = NetConfig { mdns: config.mdns && is_real, gossip: config.gossip && is_real, ..config };
-        let counts = Arc::new(Counts::default());
+        let counts = Arc::new(AtomicCounters::default());
         let stop = CancellationToken::new();
         let (events, receiver) = mpsc::channel(EVENTS_MAX);
         let (tunnels, from_mesh_port) = mpsc::channel(HANDSHAKES_MAX);
@@ -120,8 +120,8 @@ impl Net {
             tunnel::listen(address).map_err(|source| NetError::Listen { address, transport: "tcp", source })
         });
         let fallback = fallback.transpose()?;
-        let features = (!options.is_scheduled).then(|| features(&config, &options));
-        let me = Me { boot: endpoint::random_u64(), port: address.port(), features };
+        let features = (!options.is_scheduled).then(|| local_features(&config, &options));
+        let me = LocalInfo { boot: endpoint::random_u64(), port: address.port(), features };
         let paths = orbweave_paths::Config {
             key: config.secret.clone(),
             boot: me.boot,
@@ -133,7 +133,7 @@ impl Net {
         let tls = Tls::new(&config.secret)?;
         let shared = Arc::new(Shared {
             id: config.secret.node_id(),
-            me,
+            local_info: me,
             options,
             gate: config.gate,
             endpoint: endpoint::server(&config.secret, &tls, &socket)?,
@@ -148,7 +148,7 @@ impl Net {
             blobs,
             counts,
             dials: Mutex::default(),
-            tcp_only: TcpOnly::default(),
+            tcp_only: TcpOnlyPeers::default(),
             stop,
         });
         addresses::refresh(&shared);
@@ -164,76 +164,77 @@ impl Net {
         Ok((Net { shared }, receiver))
     }
 
-    /// This node.
+    /// Returns this node's id.
     pub fn id(&self) -> NodeId {
         self.shared.id
     }
 
-    /// Its links, where they are emulated.
+    /// Returns the emulated links, if the network uses emulation.
     pub fn emulated(&self) -> Option<&EmulatedLinks> {
         self.shared.options.emulated.as_ref()
     }
 
-    /// Where quinn (UDP) and libp2p (TCP) listen.
+    /// Returns the address on which quinn (UDP) and libp2p (TCP) listen.
     pub fn local_address(&self) -> Result<SocketAddr, NetError> {
         Ok(self.shared.socket.local())
     }
 
-    /// Sends a datagram; false if there is no link or it does not fit. It may get lost all the same.
+    /// Sends an unreliable datagram. Returns `false` if there is no link or the datagram is too long.
     pub fn send_datagram(&self, peer: NodeId, bytes: Bytes) -> bool {
         if bytes.len() > DATAGRAM_BYTES_MAX {
-            count(&self.shared.counts.datagrams_dropped);
+            increment(&self.shared.counts.datagrams_dropped);
             return false;
         }
         self.shared.links.get(&peer).is_some_and(|link| link.connection.send_datagram(bytes).is_ok())
     }
 
-    /// Publishes on the zone's topic. Never waits; what is too much is dropped and counted.
+    /// Publishes a gossip message on the zone's topic. Never blocks: a message that is too long or finds the
+    /// queue full is dropped and counted.
     pub fn publish(&self, bytes: Bytes) {
         self.shared.discovery.publish(bytes);
     }
 
-    /// Begins to make a link, unless there is one or it is being made. The answer is
-    /// [`NetEvent::LinkUp`], [`NetEvent::Refused`] or silence.
+    /// Starts dialling a peer, unless it is already linked or being dialled. The result is
+    /// [`NetEvent::LinkUp`], [`NetEvent::Refused`], or no event if the dial fails otherwise.
     pub fn dial(&self, to: PeerAddress) {
-        self.dial_via(to, Via::AnyPath);
+        self.dial_via(to, DialPaths::AnyPath);
     }
 
-    /// The same without relays and tunnels, for a peer on scheduled links.
+    /// Dials like [`Net::dial`], but without relays or tunnels, for a peer on scheduled links.
     #[doc(hidden)]
     pub fn dial_scheduled(&self, to: PeerAddress) {
         self.shared.peer_addresses.lock().unwrap_or_else(PoisonError::into_inner).remove(&to.node);
-        self.dial_via(to, Via::Udp);
+        self.dial_via(to, DialPaths::Udp);
     }
 
-    fn dial_via(&self, to: PeerAddress, via: Via) {
+    fn dial_via(&self, to: PeerAddress, via: DialPaths) {
         if to.node != self.shared.id && !self.is_up(to.node) {
             dial::start(&self.shared, to, via);
         }
     }
 
-    /// Sets the addresses that this node publishes before those that it finds itself.
+    /// Sets the addresses that this node publishes ahead of those that it detects itself.
     #[doc(hidden)]
     pub fn set_advertised(&self, addresses: Vec<SocketAddr>) {
         self.shared.addresses.set_advertised(addresses);
         addresses::refresh(&self.shared);
     }
 
-    /// The addresses at which this node may be reached, best first.
+    /// Subscribes to the addresses at which this node may be reachable, best first.
     #[doc(hidden)]
     pub fn addresses(&self) -> watch::Receiver<Vec<SocketAddr>> {
         self.shared.addresses.published.subscribe()
     }
 
-    /// This node's addresses, then those of members that can pass a join on to it. `published` has the
-    /// addresses in their records.
+    /// Returns the addresses to put in a ticket: this node's own, then those of members that can relay a join
+    /// request to it. `published` holds the addresses from the members' records.
     #[doc(hidden)]
     pub fn ticket_addresses(&self, published: &BTreeMap<NodeId, Vec<SocketAddr>>) -> Vec<SocketAddr> {
-        addresses::for_ticket(&self.shared, published)
+        addresses::ticket_addresses(&self.shared, published)
     }
 
-    /// Sets a member's published addresses, which are probed and redialled when its link is silent.
-    /// An empty list forgets the member, as is right for one on scheduled links.
+    /// Sets a member's published addresses, which are probed and redialled when its link is unresponsive. An
+    /// empty list removes the member's entry; pass one for a member on scheduled links.
     #[doc(hidden)]
     pub fn set_peer_addresses(&self, peer: NodeId, addresses: &[SocketAddr]) {
         let addresses = &addresses[..addresses.len().min(ADDRESSES_MAX)];
@@ -251,7 +252,7 @@ impl Net {
         self.shared.socket.with_paths(|paths, now| paths.set_peer_addresses(now, peer, addresses));
     }
 
-    /// The path of each link, and what is known of this node's NAT.
+    /// Returns the path of each link, and this node's detected NAT type.
     #[doc(hidden)]
     pub fn paths(&self) -> Report {
         let local = self.shared.addresses.local();
@@ -272,24 +273,24 @@ impl Net {
         report
     }
 
-    /// Opens a stream. Nothing is sent until the first write, which carries the kind along.
+    /// Opens a stream to a peer. Nothing is sent until the first write, which also carries the stream's kind.
     pub async fn open(&self, peer: NodeId, kind: StreamKind) -> Result<(SendStream, RecvStream), NetError> {
         let link = self.shared.links.get(&peer).ok_or(NetError::NoLink(peer))?;
-        open_on(&link, kind).await
+        open_stream(&link, kind).await
     }
 
-    /// The round-trip time to a linked peer.
+    /// Returns the round-trip time to a linked peer.
     pub fn rtt(&self, peer: NodeId) -> Option<Duration> {
         self.shared.links.get(&peer).map(|link| link::rtt(&link))
     }
 
-    /// Whether a link to this peer is up.
+    /// Returns whether a link to this peer is up.
     pub fn is_up(&self, peer: NodeId) -> bool {
         self.shared.links.get(&peer).is_some()
     }
 
-    /// Where a linked peer listens: where it was reached, or its address as seen here with the
-    /// port that it says. `None` while the link is relayed or tunnelled.
+    /// Returns a linked peer's listen address: the address at which it was reached, or its observed IP
+    /// address with the port that it reported. Returns `None` while the link is relayed or tunnelled.
     pub fn address(&self, peer: NodeId) -> Option<SocketAddr> {
         let link = self.shared.links.get(&peer)?;
         match self.shared.socket.with_paths(|paths, now| paths.path_of(now, peer)).map(|p| (p.path, p.reason))
@@ -300,28 +301,28 @@ impl Net {
         }
     }
 
-    /// Peers without a link that answer over TCP and not over UDP, and where: something on the
-    /// way lets no UDP pass.
+    /// Returns the unlinked peers that respond over TCP but not over UDP, with those addresses. UDP to them
+    /// is blocked somewhere on the path.
     pub fn tcp_only(&self) -> Vec<PeerAddress> {
         self.shared.tcp_only.peers()
     }
 
-    /// All linked peers, in order.
+    /// Returns all linked peers, sorted by id.
     pub fn peers(&self) -> Vec<NodeId> {
         self.shared.links.peers()
     }
 
-    /// What went over the wire, and what was dropped.
+    /// Returns the counters of sent, received and dropped traffic.
     pub fn counters(&self) -> Counters {
-        self.shared.counts.snapshot(self.shared.links.bytes())
+        self.shared.counts.snapshot(self.shared.links.total_bytes())
     }
 
-    /// Stores a blob; durable when this returns.
+    /// Stores a blob and returns its hash. The blob is durable when this returns.
     pub async fn add_blob(&self, bytes: Bytes) -> Result<Hash, NetError> {
         self.shared.blobs.add(bytes).await
     }
 
-    /// A blob that is here, completely.
+    /// Reads a blob from the local store. Returns `None` unless the blob is complete.
     pub async fn blob(&self, hash: Hash) -> Result<Option<Bytes>, NetError> {
         self.shared.blobs.get(hash).await
     }
@@ -330,38 +331,39 @@ impl Net {
     /// regularly: a blob's grace period starts at the last call that had it in `live`, or at the first call.
     #[doc(hidden)]
     pub async fn collect_blobs(&self, live: &BTreeSet<Hash>, grace: Duration) -> Result<usize, NetError> {
-        Ok(self.shared.blobs.collect(live, grace).await?)
+        Ok(self.shared.blobs.collect_garbage(live, grace).await?)
     }
 
-    /// The blobs that were deleted as damaged and are not replaced yet, with their sizes.
+    /// Returns the blobs that were deleted as damaged and are not replaced yet, with their sizes.
     #[doc(hidden)]
     pub async fn damaged_blobs(&self) -> BTreeMap<Hash, u64> {
-        self.shared.blobs.damaged().await
+        self.shared.blobs.find_damaged().await
     }
 
-    /// Whether a blob is here, complete and intact. A damaged one is deleted, so that it can be fetched again.
+    /// Returns whether a blob is stored locally, complete and intact. A damaged blob is deleted, so that it
+    /// can be fetched again.
     pub async fn has_blob(&self, hash: Hash) -> Result<bool, NetError> {
         Ok(self.shared.blobs.has(hash).await?)
     }
 
-    /// Stores a blob that comes a piece at a time, and need not fit into memory; durable when this
-    /// returns.
+    /// Stores a blob from a stream of chunks, so that it need not fit in memory. The blob is durable when
+    /// this returns.
     pub async fn add_blob_in_pieces(
         &self,
-        pieces: impl Stream<Item = io::Result<Bytes>> + Send + Sync + 'static,
+        chunks: impl Stream<Item = io::Result<Bytes>> + Send + Sync + 'static,
     ) -> Result<Hash, NetError> {
-        self.shared.blobs.add_pieces(pieces).await
+        self.shared.blobs.add_chunks(chunks).await
     }
 
-    /// A part of a blob that is here, a piece at a time, each verified as it is read. Must be called
-    /// within a tokio runtime.
+    /// Streams a byte range of a local blob in chunks, verifying each as it is read. Must be called within a
+    /// tokio runtime.
     pub fn blob_in_pieces(&self, hash: Hash, range: Range<u64>) -> BlobPieces {
-        self.shared.blobs.pieces(hash, range)
+        self.shared.blobs.read_chunks(hash, range)
     }
 
-    /// Fetches a blob from the first provider that delivers it, going on where an earlier
-    /// fetch stopped. Its size is verified before any content is taken; every chunk is
-    /// verified as it comes; durable when this returns.
+    /// Fetches a blob from the first provider that delivers it, resuming any earlier partial fetch. The size
+    /// is verified before the content is downloaded, and every chunk is verified on arrival. The blob is
+    /// durable when this returns.
     pub async fn fetch_blob(
         &self,
         hash: Hash,
@@ -372,31 +374,31 @@ impl Net {
         self.shared.blobs.fetch(hash, size_max, links.collect()).await
     }
 
-    /// Closes the link to a peer and takes it from libp2p's allow-list. Whether it may
-    /// come back is [`Gate::admit`]'s to say.
+    /// Closes the link to a peer and removes the peer from libp2p's allow-list. [`Gate::admit`] decides
+    /// whether it may reconnect.
     pub fn evict(&self, peer: NodeId) {
         if let Some(link) = self.shared.links.get(&peer) {
-            self.shared.links.let_go(&link);
-            // The link's own task tells libp2p and the node.
+            self.shared.links.close_superseded(&link);
+            // The link's own task notifies libp2p and the node.
             link.connection.close(close::EVICTED.into(), b"admission was withdrawn");
         } else {
             self.shared.socket.with_paths(|paths, now| paths.handle_link_down(now, peer));
         }
     }
 
-    /// Gives up the link to a peer that is out of contact, if there is one: it would wait for minutes for a
-    /// sign of life, and go on slowly where the next contact comes before.
+    /// Closes the link to a peer that is out of contact, if there is one. Otherwise the link would take
+    /// minutes to time out, and would resume slowly if the next contact started before then.
     pub fn hang_up(&self, peer: NodeId) {
         if let Some(link) = self.shared.links.get(&peer) {
-            self.shared.links.let_go(&link);
+            self.shared.links.close_superseded(&link);
             link.connection.close(close::OUT_OF_CONTACT.into(), b"the contact is over");
         }
     }
 
-    /// Says good-bye to all peers and stops. The blob store is closed when this returns.
+    /// Closes all links and stops the network. The blob store is closed when this returns.
     pub async fn shutdown(self) {
         self.shared.stop.cancel();
-        // Relayed links first, while their relays are still linked.
+        // Close relayed links first, while their relays are still linked.
         let paths = self.paths().peers.into_iter();
         let relayed = paths.filter(|path| matches!(path.path, PathKind::Relayed { .. }));
         let relayed: Vec<_> = relayed.filter_map(|path| self.shared.links.get(&path.peer)).collect();
@@ -405,25 +407,26 @@ impl Net {
             tokio::time::sleep(2 * CLOSE_GRACE).await;
         }
         self.shared.endpoint.close(close::SHUTDOWN.into(), b"this node stops");
-        // What is lost if a peer does not acknowledge is only the good-bye.
+        // If a peer does not acknowledge in time, only the close notification is lost.
         let _ = timeout(SHUTDOWN_GRACE, self.shared.endpoint.wait_idle()).await;
         self.shared.socket.tunnels.close_all();
-        self.shared.discovery.stopped().await;
+        self.shared.discovery.wait_stopped().await;
         self.shared.blobs.close().await;
     }
 }
 
-fn features(config: &NetConfig, options: &Options) -> Features {
+fn local_features(config: &NetConfig, options: &Options) -> Features {
     let [a, b, c, d, e, f, g, h, ..] = Hash::of(config.zone.as_bytes()).0;
     let zone = u64::from_be_bytes([a, b, c, d, e, f, g, h]);
     Features { relays: options.relay_bytes_per_s.is_some(), zone, gossips: config.gossip, observed: None }
 }
 
-/// UDP first; libp2p listens on the same port number, and with port 0 another is tried if it is taken there.
+/// Binds UDP, and then libp2p's TCP listener on the same port number. With port 0, retries with another port
+/// if the TCP port is in use.
 fn bind(
     config: &NetConfig,
     (events, tunnels): (&mpsc::Sender<NetEvent>, &mpsc::Sender<TcpStream>),
-    counts: &Arc<Counts>,
+    counts: &Arc<AtomicCounters>,
     stop: &CancellationToken,
 ) -> Result<(UdpSocket, SocketAddr, Discovery), NetError> {
     let mut tries = if config.listen.port() == 0 { FREE_PORT_TRIES } else { 1 };

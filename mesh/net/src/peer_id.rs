@@ -1,4 +1,4 @@
-//! A NodeId and a libp2p PeerId are one Ed25519 key in two notations.
+//! Conversions between `NodeId` and libp2p's `PeerId`, which encode the same Ed25519 key.
 
 use libp2p::PeerId;
 use libp2p::identity::{DecodingError, Keypair, PublicKey, ed25519};
@@ -7,17 +7,17 @@ use orbweave_model::NodeId;
 use orbweave_trust::SecretKey;
 use std::net::SocketAddr;
 
-/// The identity multihash: the digest is the encoded key itself.
+/// The code of the identity multihash, whose digest is the encoded key itself.
 const IDENTITY_CODE: u64 = 0;
 
-/// `None` if the bytes are no point of the curve.
-pub(crate) fn peer_of_node(node: &NodeId) -> Option<PeerId> {
+/// Converts a node id to a libp2p peer id. Returns `None` if the bytes are not a point on the curve.
+pub(crate) fn to_peer_id(node: &NodeId) -> Option<PeerId> {
     let key = ed25519::PublicKey::try_from_bytes(node.as_bytes()).ok()?;
     Some(PublicKey::from(key).to_peer_id())
 }
 
-/// `None` for keys of other kinds than Ed25519: no node of ours.
-pub(crate) fn node_of_peer(peer: &PeerId) -> Option<NodeId> {
+/// Converts a libp2p peer id to a node id. Returns `None` unless the key is Ed25519, as every node's is.
+pub(crate) fn to_node_id(peer: &PeerId) -> Option<NodeId> {
     let multihash = peer.as_ref();
     if multihash.code() != IDENTITY_CODE {
         return None;
@@ -26,21 +26,22 @@ pub(crate) fn node_of_peer(peer: &PeerId) -> Option<NodeId> {
     Some(NodeId(key.try_into_ed25519().ok()?.to_bytes()))
 }
 
-/// The node's key as libp2p wants it.
+/// Converts the node's key to a libp2p keypair.
 pub(crate) fn keypair(secret: &SecretKey) -> Result<Keypair, DecodingError> {
     let mut bytes = [0; 32];
     bytes.copy_from_slice(&secret.to_bytes()[..]);
-    // libp2p zeroes the bytes that it takes.
+    // libp2p zeroes the buffer after reading it.
     Keypair::ed25519_from_bytes(&mut bytes)
 }
 
-/// `/ip4/…/tcp/…` of an address.
-pub(crate) fn multiaddr_of(address: SocketAddr) -> Multiaddr {
+/// Converts a socket address to a multiaddr of the form `/ip4/…/tcp/…`.
+pub(crate) fn to_multiaddr(address: SocketAddr) -> Multiaddr {
     Multiaddr::from(address.ip()).with(Protocol::Tcp(address.port()))
 }
 
-/// The address in `/ip4/…/tcp/…[/p2p/…]`; `None` for anything else, and for what nobody can dial.
-pub(crate) fn address_of(multiaddr: &Multiaddr) -> Option<SocketAddr> {
+/// Extracts the socket address from `/ip4/…/tcp/…[/p2p/…]`. Returns `None` for other forms, and for addresses
+/// that cannot be dialled.
+pub(crate) fn to_socket_addr(multiaddr: &Multiaddr) -> Option<SocketAddr> {
     let mut parts = multiaddr.iter();
     let ip = match parts.next()? {
         Protocol::Ip4(ip) => ip.into(),

@@ -1,7 +1,7 @@
-//! What gets through to an address: a firewall may let TCP pass and UDP not, or the reverse.
+//! Probes which transports reach an address. A firewall may allow TCP and block UDP, or the reverse.
 //!
-//! A node is asked as a stranger would ask it, from new sockets, so that nothing on the way
-//! remembers an earlier packet. Whatever it answers will do: nobody is admitted by it.
+//! Probes are unauthenticated and use new sockets, so that no firewall or NAT has state from earlier packets.
+//! Any response counts, and no admission takes place.
 
 use crate::limit::{DIAL_DEADLINE, REACH_AGAIN};
 use crate::tls::{self, Tls};
@@ -20,32 +20,33 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-/// The first words of libp2p on a connection, said by both sides (multistream-select).
+/// The multistream-select header, which both sides of a libp2p connection send first.
 const LIBP2P_GREETING: &[u8; 20] = b"\x13/multistream/1.0.0\n";
 
-/// Which transports of a node answered at an address.
+/// The transports on which a node responded at an address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Reach {
-    /// quinn.
+    /// Whether QUIC responded over UDP.
     pub udp: bool,
-    /// libp2p.
+    /// Whether libp2p responded over TCP.
     pub tcp: bool,
 }
 
-/// Asks both transports at once. Takes [`DIAL_DEADLINE`] at most.
+/// Probes UDP and TCP concurrently. Takes at most [`DIAL_DEADLINE`].
 pub async fn reach(address: SocketAddr) -> Reach {
     tls::install_crypto_provider();
-    let (udp, tcp) = tokio::join!(answers_on_udp(address), answers_on_tcp(address));
+    let (udp, tcp) = tokio::join!(responds_on_udp(address), responds_on_tcp(address));
     Reach { udp, tcp }
 }
 
-async fn answers_on_udp(address: SocketAddr) -> bool {
-    let nobody = SecretKey::from_bytes(endpoint::random_seed());
-    let Ok((endpoint, _)) = Tls::new(&nobody).and_then(|tls| endpoint::client(&nobody, &tls)) else {
+async fn responds_on_udp(address: SocketAddr) -> bool {
+    let throwaway_key = SecretKey::from_bytes(endpoint::random_seed());
+    let Ok((endpoint, _)) = Tls::new(&throwaway_key).and_then(|tls| endpoint::client(&throwaway_key, &tls))
+    else {
         return false;
     };
-    // Nobody has this name, so the handshake fails: that it fails is an answer.
-    let Ok(connecting) = endpoint.connect(address, &tls::server_name(&nobody.node_id())) else {
+    // No node has this name, so the handshake fails. A rejection still counts as a response.
+    let Ok(connecting) = endpoint.connect(address, &tls::server_name(&throwaway_key.node_id())) else {
         return false;
     };
     match timeout(DIAL_DEADLINE, connecting).await {
@@ -54,37 +55,38 @@ async fn answers_on_udp(address: SocketAddr) -> bool {
     }
 }
 
-async fn answers_on_tcp(address: SocketAddr) -> bool {
+async fn responds_on_tcp(address: SocketAddr) -> bool {
     let greeted = async {
         let mut stream = TcpStream::connect(address).await?;
         stream.write_all(LIBP2P_GREETING).await?;
-        let mut answer = [0; LIBP2P_GREETING.len()];
-        stream.read_exact(&mut answer).await?;
-        Ok::<_, io::Error>(answer == *LIBP2P_GREETING)
+        let mut response = [0; LIBP2P_GREETING.len()];
+        stream.read_exact(&mut response).await?;
+        Ok::<_, io::Error>(response == *LIBP2P_GREETING)
     };
     matches!(timeout(DIAL_DEADLINE, greeted).await, Ok(Ok(true)))
 }
 
-/// Peers that quinn did not reach and libp2p would: those to which UDP does not pass.
+/// Tracks the peers that respond over TCP but not over QUIC, which indicates that UDP to them is blocked.
 #[derive(Debug, Default)]
-pub(crate) struct TcpOnly {
-    /// When each was looked at, and where it answered over TCP alone.
-    looked: Mutex<BTreeMap<NodeId, (Instant, Vec<SocketAddr>)>>,
-    turn: tokio::sync::Mutex<()>,
+pub(crate) struct TcpOnlyPeers {
+    /// For each peer, the time of the last probe and the addresses that responded over TCP only.
+    results: Mutex<BTreeMap<NodeId, (Instant, Vec<SocketAddr>)>>,
+    probe_lock: tokio::sync::Mutex<()>,
 }
 
-impl TcpOnly {
-    /// A dial of this peer failed. One is looked at at a time, and each once in a while.
-    pub(crate) async fn look(&self, to: &PeerAddress) {
-        let Ok(_turn) = self.turn.try_lock() else { return };
+impl TcpOnlyPeers {
+    /// Probes a peer after a failed dial. Does nothing if another probe is running or this peer was probed
+    /// recently.
+    pub(crate) async fn probe(&self, to: &PeerAddress) {
+        let Ok(_guard) = self.probe_lock.try_lock() else { return };
         if self.table().get(&to.node).is_some_and(|(at, _)| at.elapsed() < REACH_AGAIN) {
             return;
         }
-        // Who is dead answers nowhere, and costs no more than the first packet of a connection.
-        let look = |address: SocketAddr| async move {
-            (answers_on_tcp(address).await && !answers_on_udp(address).await).then_some(address)
+        // Try TCP first: a peer that is down then costs only the first packet of a connection.
+        let probe = |address: SocketAddr| async move {
+            (responds_on_tcp(address).await && !responds_on_udp(address).await).then_some(address)
         };
-        let found = join_all(to.addresses.iter().copied().take(ADDRESSES_MAX).map(look)).await;
+        let found = join_all(to.addresses.iter().copied().take(ADDRESSES_MAX).map(probe)).await;
         let mut table = self.table();
         if table.len() >= MEMBERS_MAX {
             table.clear();
@@ -92,7 +94,7 @@ impl TcpOnly {
         table.insert(to.node, (Instant::now(), found.into_iter().flatten().collect()));
     }
 
-    /// There is a link to this peer now.
+    /// Removes a peer's entry once a link to it is up.
     pub(crate) fn forget(&self, peer: &NodeId) {
         self.table().remove(peer);
     }
@@ -106,6 +108,6 @@ impl TcpOnly {
     }
 
     fn table(&self) -> MutexGuard<'_, BTreeMap<NodeId, (Instant, Vec<SocketAddr>)>> {
-        self.looked.lock().unwrap_or_else(PoisonError::into_inner)
+        self.results.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

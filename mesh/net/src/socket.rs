@@ -1,5 +1,5 @@
-//! The socket beneath quinn. It sends each packet on the path that [`Paths`] chose, and presents each
-//! received packet as coming from its connection's home address.
+//! The socket beneath quinn. It sends each packet on the path that [`Paths`] selected, and presents each
+//! received packet as coming from its connection's *home* address, the remote address of the handshake.
 
 mod tunnels;
 
@@ -8,7 +8,7 @@ use crate::limit::{INBOX_PACKETS_MAX, LINKS_MAX, UDP_BUFFER_BYTES};
 use bytes::Bytes;
 use orbweave_model::Mono;
 use orbweave_paths::frame::OVERHEAD_BYTES;
-use orbweave_paths::{Output, Paths, Received, Route, is_frame, is_stand_in, is_tunnel};
+use orbweave_paths::{Output, Paths, Received, Route, is_frame, is_placeholder, is_tunnel};
 use quinn::udp::{RecvMeta, Transmit};
 use quinn::{AsyncUdpSocket, UdpPoller};
 use socket2::{Domain, Protocol, Type};
@@ -22,9 +22,9 @@ use std::time::{Duration, Instant};
 use tokio::sync::Notify;
 use tunnels::Tunnels;
 
-/// Removed interface addresses that are remembered.
-const REMOVED_MAX: usize = 64;
-/// The first bit of a QUIC packet with a long header.
+/// Maximum number of removed interface addresses that are remembered.
+const REMOVED_IPS_MAX: usize = 64;
+/// The bit in the first byte of a QUIC packet that marks a long header.
 const LONG_HEADER: u8 = 0x80;
 
 /// One UDP socket and any number of tunnels, presented to quinn as one IPv6 socket.
@@ -33,7 +33,7 @@ pub(crate) struct Socket {
     local: SocketAddr,
     pub(crate) tunnels: Tunnels,
     state: Mutex<State>,
-    /// Packets for quinn that did not arrive in its own buffers.
+    /// Packets queued for quinn that did not arrive in its own receive buffers.
     inbox: Mutex<Inbox>,
     has_work: Notify,
     started: Instant,
@@ -41,12 +41,13 @@ pub(crate) struct Socket {
 
 struct State {
     paths: Paths,
-    /// When [`Socket::next_outputs`] wakes by itself.
-    armed: Option<Mono>,
-    /// The local address at which each neighbour reached this node. On a host with several, frames must
-    /// leave from it to pass the neighbour's firewall.
+    /// The time at which [`Socket::next_outputs`] wakes without a notification.
+    wake_at: Option<Mono>,
+    /// The local address at which each neighbour reached this node. On a host with several addresses, frames
+    /// must be sent from that address to pass the neighbour's firewall.
     local_ips: BTreeMap<SocketAddr, IpAddr>,
-    /// quinn keeps sending from a connection's first local address, even after the host has lost it.
+    /// Addresses that the host has lost. quinn keeps sending from a connection's first local address even
+    /// after it is removed.
     removed_ips: VecDeque<IpAddr>,
 }
 
@@ -56,19 +57,19 @@ struct Inbox {
     waker: Option<Waker>,
 }
 
-/// Binds a UDP socket. `::` takes IPv4 too, whatever the system's default is.
+/// Binds a UDP socket. `::` also accepts IPv4, regardless of the system's default.
 pub(crate) fn bind_udp(address: SocketAddr) -> io::Result<UdpSocket> {
     let socket = socket2::Socket::new(Domain::for_address(address), Type::DGRAM, Some(Protocol::UDP))?;
     if address.is_ipv6() {
         socket.set_only_v6(false)?;
     }
-    // The system may cap it.
+    // The system may limit the buffer size.
     let _ = socket.set_recv_buffer_size(UDP_BUFFER_BYTES);
     socket.bind(&address.into())?;
     Ok(socket.into())
 }
 
-fn mapped(address: SocketAddr) -> SocketAddr {
+fn to_ipv6_mapped(address: SocketAddr) -> SocketAddr {
     match address {
         SocketAddr::V4(v4) => SocketAddr::new(v4.ip().to_ipv6_mapped().into(), v4.port()),
         SocketAddr::V6(_) => address,
@@ -77,7 +78,7 @@ fn mapped(address: SocketAddr) -> SocketAddr {
 
 impl Socket {
     pub(crate) fn new(udp: Arc<dyn AsyncUdpSocket>, paths: Paths) -> io::Result<Arc<Self>> {
-        let state = State { paths, armed: None, local_ips: BTreeMap::new(), removed_ips: VecDeque::new() };
+        let state = State { paths, wake_at: None, local_ips: BTreeMap::new(), removed_ips: VecDeque::new() };
         Ok(Arc::new(Self {
             local: udp.local_addr()?,
             udp,
@@ -89,12 +90,13 @@ impl Socket {
         }))
     }
 
-    /// The address of the UDP socket.
+    /// Returns the local address of the UDP socket.
     pub(crate) fn local(&self) -> SocketAddr {
         self.local
     }
 
-    /// Calls the path machine, and wakes its task if that left work.
+    /// Calls `call` with the path state machine, and wakes the path task if that produced outputs or an
+    /// earlier timeout.
     pub(crate) fn with_paths<T>(&self, call: impl FnOnce(&mut Paths, Mono) -> T) -> T {
         self.with_state(|state, now| call(&mut state.paths, now))
     }
@@ -102,27 +104,28 @@ impl Socket {
     fn with_state<T>(&self, call: impl FnOnce(&mut State, Mono) -> T) -> T {
         let mut state = self.state();
         let result = call(&mut state, self.now());
-        let is_sooner = state.paths.next_timeout().is_some_and(|due| state.armed.is_none_or(|at| due < at));
+        let is_sooner = state.paths.next_timeout().is_some_and(|due| state.wake_at.is_none_or(|at| due < at));
         if is_sooner || state.paths.has_output() {
             self.has_work.notify_one();
         }
         result
     }
 
-    /// Runs the path machine's timers and sends its frames, until it has other outputs.
+    /// Runs the path state machine's timers and sends its frames, until it produces other outputs. Returns
+    /// those outputs.
     pub(crate) async fn next_outputs(&self) -> Vec<Output> {
         loop {
             let (mut outputs, wait) = {
                 let (mut state, now) = (self.state(), self.now());
                 state.paths.handle_timeout(now);
-                state.armed = state.paths.next_timeout();
+                state.wake_at = state.paths.next_timeout();
                 let outputs: Vec<_> = std::iter::from_fn(|| state.paths.poll_output()).collect();
-                (outputs, state.armed.map_or(Duration::from_secs(3_600), |at| at.since(now)))
+                (outputs, state.wake_at.map_or(Duration::from_secs(3_600), |at| at.since(now)))
             };
             outputs.retain(|output| {
                 let Output::Send { to, frame } = output else { return true };
                 let local_ip = self.state().local_ips.get(to).copied();
-                // A probe that does not fit is lost, as on any network.
+                // If the socket buffer is full, the probe is lost, as on any network.
                 let _ = self.send(*to, frame, None, local_ip);
                 false
             });
@@ -133,31 +136,32 @@ impl Socket {
         }
     }
 
-    /// Frames for `remote` leave from `local_ip`.
+    /// Sets the source address of the frames sent to `remote`.
     pub(crate) fn set_local_ip(&self, remote: SocketAddr, local_ip: Option<IpAddr>) {
         self.state().set_local_ip(remote, local_ip);
     }
 
-    /// The host's addresses changed.
+    /// Handles a change of the host's interface addresses.
     pub(crate) fn handle_interface_change(&self, current: &[IpAddr], removed: &[IpAddr]) {
         self.with_state(|state, now| {
             state.local_ips.retain(|_, local| !removed.contains(&local.to_canonical()));
             state.removed_ips.retain(|ip| !current.contains(ip));
             removed.iter().for_each(|ip| state.removed_ips.push_front(*ip));
-            state.removed_ips.truncate(REMOVED_MAX);
+            state.removed_ips.truncate(REMOVED_IPS_MAX);
             state.paths.handle_network_change(now);
         });
     }
 
-    /// Takes a datagram that came through a tunnel.
+    /// Handles a datagram received through a tunnel.
     pub(crate) fn receive_tunnelled(&self, tunnel: SocketAddr, datagram: &Bytes) {
-        if let Some((from, packet)) = self.unwrap(tunnel, None, datagram) {
+        if let Some((from, packet)) = self.unwrap_datagram(tunnel, None, datagram) {
             self.enqueue(from, datagram.slice(packet));
         }
     }
 
-    /// Handles one datagram. Returns the source and the place of the QUIC packet in it, if that is for this node.
-    fn unwrap(
+    /// Handles one received datagram. If it holds a QUIC packet for this node, returns the packet's source
+    /// address and byte range.
+    fn unwrap_datagram(
         &self,
         from: SocketAddr,
         local_ip: Option<IpAddr>,
@@ -188,35 +192,35 @@ impl Socket {
             None
         });
         if let Some((to, frame, local_ip)) = forwarded {
-            // A full socket drops the packet, as a router does.
+            // If the socket buffer is full, drop the packet, as a router does.
             let _ = self.send(to, &frame, None, local_ip);
         }
         delivered
     }
 
-    /// Replaces the datagrams in one of quinn's buffers by the QUIC packets in them.
+    /// Replaces the datagrams in one of quinn's receive buffers with the QUIC packets that they contain.
     fn unwrap_batch(&self, buffer: &mut [u8], meta: &mut RecvMeta) {
         let (from, length, stride) = (canonical(meta.addr), meta.len, meta.stride.max(1));
-        if is_stand_in(from) {
+        if is_placeholder(from) {
             meta.len = 0;
             return;
         }
         if !buffer[..length].chunks(stride).any(is_frame) {
             self.with_paths(|paths, now| paths.handle_plain(now, from));
-            meta.addr = mapped(from);
+            meta.addr = to_ipv6_mapped(from);
             return;
         }
         let local_ip = meta.dst_ip;
         *meta = RecvMeta::default();
         for start in (0..length).step_by(stride) {
             let datagram = &buffer[start..length.min(start + stride)];
-            let Some((source, packet)) = self.unwrap(from, local_ip, datagram) else { continue };
+            let Some((source, packet)) = self.unwrap_datagram(from, local_ip, datagram) else { continue };
             let packet = start + packet.start..start + packet.end;
             if meta.len == 0 {
-                (meta.addr, meta.stride) = (mapped(source), packet.len());
+                (meta.addr, meta.stride) = (to_ipv6_mapped(source), packet.len());
             }
             // A batch has one source, and only its last packet may be shorter.
-            if meta.addr == mapped(source)
+            if meta.addr == to_ipv6_mapped(source)
                 && packet.len() <= meta.stride
                 && meta.len.is_multiple_of(meta.stride)
             {
@@ -236,7 +240,7 @@ impl Socket {
         }
     }
 
-    /// Moves waiting packets into quinn's buffers. Returns how many.
+    /// Moves queued packets into quinn's receive buffers, and returns their number.
     fn drain_inbox(&self, cx: &Context<'_>, bufs: &mut [IoSliceMut<'_>], meta: &mut [RecvMeta]) -> usize {
         let mut inbox = self.inbox.lock().unwrap_or_else(PoisonError::into_inner);
         if !inbox.waker.as_ref().is_some_and(|waker| waker.will_wake(cx.waker())) {
@@ -247,7 +251,7 @@ impl Socket {
             let Some((from, packet)) = inbox.packets.pop_front() else { break };
             let len = packet.len().min(buffer.len());
             buffer[..len].copy_from_slice(&packet[..len]);
-            *meta = RecvMeta { addr: mapped(from), len, stride: len, ecn: None, dst_ip: None };
+            *meta = RecvMeta { addr: to_ipv6_mapped(from), len, stride: len, ecn: None, dst_ip: None };
             filled += 1;
         }
         filled
@@ -269,10 +273,10 @@ impl Socket {
             self.tunnels.send(to, transmit.contents.chunks(transmit.segment_size.unwrap_or(usize::MAX)));
             return Ok(());
         }
-        if is_stand_in(to) || transmit.contents.is_empty() || (self.local.is_ipv4() && to.is_ipv6()) {
+        if is_placeholder(to) || transmit.contents.is_empty() || (self.local.is_ipv4() && to.is_ipv6()) {
             return Ok(());
         }
-        let destination = if self.local.is_ipv4() { to } else { mapped(to) };
+        let destination = if self.local.is_ipv4() { to } else { to_ipv6_mapped(to) };
         self.udp.try_send(&Transmit { destination, ..*transmit })
     }
 
@@ -289,7 +293,7 @@ impl State {
     fn set_local_ip(&mut self, remote: SocketAddr, local_ip: Option<IpAddr>) {
         let Some(ip) = local_ip else { return };
         if self.local_ips.insert(remote, ip).is_none() && self.local_ips.len() > 4 * LINKS_MAX {
-            // Entries in use return with the next frame.
+            // Entries that are in use are restored by the next frame.
             self.local_ips.clear();
         }
     }
@@ -346,9 +350,10 @@ impl AsyncUdpSocket for Socket {
         }
     }
 
-    /// Always IPv6, or quinn would refuse to dial stand-in addresses.
+    /// Returns the local address as IPv6. Otherwise quinn would refuse to dial the placeholder addresses of
+    /// relayed peers and tunnels.
     fn local_addr(&self) -> io::Result<SocketAddr> {
-        Ok(mapped(self.local))
+        Ok(to_ipv6_mapped(self.local))
     }
 
     fn max_transmit_segments(&self) -> usize {

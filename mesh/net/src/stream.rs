@@ -1,5 +1,5 @@
-//! Streams of a link. The first byte that a stream carries names its kind; it travels
-//! with the first payload, so opening a stream costs no packet of its own.
+//! The streams of a link. The first byte of a stream identifies its kind. It is sent with the first payload,
+//! so opening a stream costs no extra packet.
 
 use bytes::Bytes;
 use futures::FutureExt;
@@ -8,14 +8,15 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// How much of the first write is copied behind the kind byte.
+/// Maximum number of bytes of the first write that are copied into one buffer with the kind byte.
 const FIRST_WRITE_BYTES: usize = 4096;
 
-/// Kinds that this crate handles itself, and that only peers with [features](crate::hello::Features) know.
+/// Stream kinds that this crate handles internally. Only peers that send [features](crate::hello::Features)
+/// support them.
 pub(crate) const INTRODUCTION_KIND: u8 = 9;
 pub(crate) const PUSH_KIND: u8 = 10;
 
-/// What a stream is for.
+/// The purpose of a stream.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]
 pub enum StreamKind {
@@ -25,13 +26,13 @@ pub enum StreamKind {
     Invoke = 2,
     /// A relayed HTTP request.
     Http = 3,
-    /// A blob; handled inside this crate, never surfaces.
+    /// A blob transfer. These streams are handled inside this crate and never reach the node.
     Blob = 4,
     /// Logs and queries relayed between nodes.
     Admin = 5,
-    /// One message that is longer than a datagram.
+    /// One node-to-node message that is too long for a datagram.
     Letter = 6,
-    /// Bytes of an object that nodes of the mesh keep.
+    /// The contents of an object stored in the mesh.
     Object = 7,
     /// A request for a secret.
     Secret = 8,
@@ -53,7 +54,7 @@ impl StreamKind {
     }
 }
 
-/// The sending half. Dropping it finishes it.
+/// The sending half of a stream. Dropping it finishes the stream.
 #[derive(Debug)]
 pub struct SendStream {
     inner: quinn::SendStream,
@@ -70,7 +71,7 @@ impl SendStream {
         Self { inner, kind: None }
     }
 
-    /// Writes all of it; waits while the peer's window is full.
+    /// Writes all of `bytes`, waiting while the peer's flow-control window is full.
     pub async fn write_all(&mut self, mut bytes: &[u8]) -> io::Result<()> {
         if let Some(kind) = self.kind {
             let head = bytes.len().min(FIRST_WRITE_BYTES);
@@ -87,7 +88,7 @@ impl SendStream {
         Ok(())
     }
 
-    /// Writes all of it without a copy.
+    /// Writes all of `bytes` without copying them.
     pub async fn write_chunk(&mut self, bytes: Bytes) -> io::Result<()> {
         if bytes.len() <= FIRST_WRITE_BYTES && self.kind.is_some() {
             return self.write_all(&bytes).await;
@@ -96,26 +97,28 @@ impl SendStream {
         Ok(self.inner.write_chunk(bytes).await?)
     }
 
-    /// Says that nothing more follows. What was written still arrives.
+    /// Signals that no more data will be written. Data already written is still delivered.
     pub fn finish(&mut self) -> io::Result<()> {
         if self.kind.is_some() {
-            // A stream on which nothing was written has room for one byte.
+            // A stream on which nothing was written has capacity for the kind byte.
             self.write_all(&[]).now_or_never().ok_or(io::ErrorKind::WouldBlock)??;
         }
         Ok(self.inner.finish()?)
     }
 
-    /// Gives the stream up; what was written may not arrive. Errors (already finished) are of no interest.
+    /// Aborts the stream. Data already written may not be delivered. Does nothing if the stream is already
+    /// closed.
     pub fn reset(&mut self, code: u32) {
         let _ = self.inner.reset(code.into());
     }
 
-    /// Waits until the peer has everything (`None`) or wants no more (its code).
+    /// Waits until the peer has received all data (`None`) or has stopped the stream (its error code).
     pub async fn stopped(&mut self) -> io::Result<Option<u64>> {
         Ok(self.inner.stopped().await?.map(|code| code.into_inner()))
     }
 
-    /// Lower goes later when the link is full; streams begin at 0.
+    /// Sets the stream's priority, which defaults to 0. When the link is saturated, streams with a lower
+    /// priority are sent later.
     pub fn set_priority(&self, priority: i32) {
         let _ = self.inner.set_priority(priority);
     }
@@ -135,7 +138,7 @@ impl AsyncWrite for SendStream {
             let written =
                 ready!(Pin::new(&mut self.inner).poll_write(cx, &first)).map_err(io::Error::from)?;
             self.kind = None;
-            // Zero would read as "closed": go on unless the caller wrote nothing.
+            // Returning zero would mean "closed", so keep writing unless the caller's buffer is empty.
             if written > 1 || bytes.is_empty() {
                 return Poll::Ready(Ok(written.saturating_sub(1)));
             }
@@ -152,7 +155,7 @@ impl AsyncWrite for SendStream {
     }
 }
 
-/// The receiving half. Dropping it tells the peer to stop.
+/// The receiving half of a stream. Dropping it signals the peer to stop sending.
 #[derive(Debug)]
 pub struct RecvStream {
     inner: quinn::RecvStream,
@@ -163,30 +166,31 @@ impl RecvStream {
         Self { inner }
     }
 
-    /// Some bytes, or `None` at the end.
+    /// Reads into `buffer` and returns the number of bytes read, or `None` at the end of the stream.
     pub async fn read(&mut self, buffer: &mut [u8]) -> io::Result<Option<usize>> {
         Ok(self.inner.read(buffer).await?)
     }
 
-    /// Fills the buffer. An end before its first byte is `UnexpectedEof`, one within it `InvalidData`.
+    /// Fills `buffer`. Fails with `UnexpectedEof` if the stream ends before the first byte, and with
+    /// `InvalidData` if it ends partway.
     pub async fn read_exact(&mut self, buffer: &mut [u8]) -> io::Result<()> {
         self.inner.read_exact(buffer).await.map_err(|e| match e {
             quinn::ReadExactError::FinishedEarly(0) => {
                 io::Error::new(io::ErrorKind::UnexpectedEof, "the stream ended")
             }
             quinn::ReadExactError::FinishedEarly(_) => {
-                io::Error::new(io::ErrorKind::InvalidData, "the stream ended within a message")
+                io::Error::new(io::ErrorKind::InvalidData, "the stream ended in the middle of a message")
             }
             quinn::ReadExactError::ReadError(e) => e.into(),
         })
     }
 
-    /// The next bytes as they arrived, at most `max`, without a copy; `None` at the end.
+    /// Reads the next chunk of at most `max` bytes without copying. Returns `None` at the end of the stream.
     pub async fn read_chunk(&mut self, max: usize) -> io::Result<Option<Bytes>> {
         Ok(self.inner.read_chunk(max, true).await?.map(|chunk| chunk.bytes))
     }
 
-    /// Everything up to the end; an error if it is more than `max` bytes.
+    /// Reads to the end of the stream. Fails if more than `max` bytes remain.
     pub async fn read_to_end(&mut self, max: usize) -> io::Result<Vec<u8>> {
         self.inner.read_to_end(max).await.map_err(|e| match e {
             quinn::ReadToEndError::TooLong => {
@@ -196,7 +200,7 @@ impl RecvStream {
         })
     }
 
-    /// Tells the peer that nothing more is wanted. Errors (already ended) are of no interest.
+    /// Signals the peer to stop sending. Does nothing if the stream is already closed.
     pub fn stop(&mut self, code: u32) {
         let _ = self.inner.stop(code.into());
     }

@@ -1,7 +1,7 @@
-//! TLS by raw public keys (RFC 7250): the node's one key on both sides, no certificates.
+//! TLS with raw public keys (RFC 7250): both sides authenticate with their node key, without certificates.
 //!
-//! The server name of a dial carries the node that is expected, so one client
-//! configuration serves every dial, and no key but the expected one passes.
+//! The server name of a dial encodes the expected node, so one client configuration serves every dial and
+//! accepts only the expected key.
 
 use crate::NetError;
 use data_encoding::BASE32_NOPAD;
@@ -20,62 +20,62 @@ use std::sync::Arc;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::{TlsAcceptor, TlsConnector, client, server};
 
-/// What both sides say they speak.
+/// The ALPN protocol id of QUIC links.
 pub(crate) const ALPN: &[u8] = b"orbweave/1";
-/// Tunnels look like any WebSocket over HTTPS.
+/// The ALPN protocol id for TLS over streams, which makes tunnels look like any WebSocket over HTTPS.
 const STREAM_ALPN: &[u8] = b"http/1.1";
-/// The name that a joiner dials when any member will do.
+/// The server name that a joining node dials to accept any member.
 const ANY_NODE: &str = "any.orbweave";
-/// Behind the label with the node's key.
+/// The suffix of a server name, after the label that encodes the node's key.
 const NAME_SUFFIX: &str = ".orbweave";
-/// DER of an Ed25519 SubjectPublicKeyInfo, up to the key.
+/// The DER encoding of an Ed25519 SubjectPublicKeyInfo, up to the key.
 const SPKI_PREFIX: [u8; 12] = [0x30, 0x2a, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x03, 0x21, 0x00];
-/// DER of an Ed25519 PKCS#8 private key, up to the seed.
+/// The DER encoding of an Ed25519 PKCS#8 private key, up to the seed.
 const PKCS8_PREFIX: [u8; 16] =
     [0x30, 0x2e, 0x02, 0x01, 0x00, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x04, 0x22, 0x04, 0x20];
 
-/// Makes ring the process's TLS provider. Idempotent; call it first thing in `main`.
+/// Installs ring as the process's TLS provider. Idempotent; call it at the start of `main`.
 pub fn install_crypto_provider() {
-    // An error says that a provider is installed already, which is what we want.
+    // An error means that a provider is already installed, which is fine.
     let _ = rustls::crypto::ring::default_provider().install_default();
 }
 
-/// The name under which a node is dialled.
+/// Returns the TLS server name used to dial a node.
 pub(crate) fn server_name(node: &NodeId) -> String {
     let mut name = BASE32_NOPAD.encode(node.as_bytes()).to_ascii_lowercase();
     name.push_str(NAME_SUFFIX);
     name
 }
 
-/// The name under which one node, or any node, is dialled.
-pub(crate) fn name_of(expected: Option<NodeId>) -> String {
+/// Returns the TLS server name used to dial `expected`, or any node if it is `None`.
+pub(crate) fn server_name_or_any(expected: Option<NodeId>) -> String {
     expected.map_or_else(|| ANY_NODE.to_owned(), |node| server_name(&node))
 }
 
-fn node_of_server_name(name: &ServerName<'_>) -> Option<NodeId> {
+fn node_from_server_name(name: &ServerName<'_>) -> Option<NodeId> {
     let ServerName::DnsName(name) = name else { return None };
     let label = name.as_ref().strip_suffix(NAME_SUFFIX)?;
     let bytes = BASE32_NOPAD.decode(label.to_ascii_uppercase().as_bytes()).ok()?;
     bytes.try_into().ok().map(NodeId)
 }
 
-fn node_of_spki(spki: &[u8]) -> Option<NodeId> {
+fn node_from_spki(spki: &[u8]) -> Option<NodeId> {
     spki.strip_prefix(&SPKI_PREFIX)?.try_into().ok().map(NodeId)
 }
 
-/// Who is at the other end, by the key that TLS verified.
-pub(crate) fn peer_of(connection: &quinn::Connection) -> Option<NodeId> {
+/// Returns the id of the remote node, from the key that TLS verified.
+pub(crate) fn connection_peer(connection: &quinn::Connection) -> Option<NodeId> {
     let identity = connection.peer_identity()?;
     let keys = identity.downcast_ref::<Vec<CertificateDer<'static>>>()?;
-    node_of_spki(keys.first()?.as_ref())
+    node_from_spki(keys.first()?.as_ref())
 }
 
-/// The same for TLS over a stream.
-pub(crate) fn peer_of_stream(state: &rustls::CommonState) -> Option<NodeId> {
-    node_of_spki(state.peer_certificates()?.first()?.as_ref())
+/// Returns the id of the remote node of a TLS stream, from the key that TLS verified.
+pub(crate) fn stream_peer(state: &rustls::CommonState) -> Option<NodeId> {
+    node_from_spki(state.peer_certificates()?.first()?.as_ref())
 }
 
-/// The configurations of both roles, for QUIC and for streams.
+/// The TLS client and server configurations, for QUIC and for streams.
 pub(crate) struct Tls {
     pub(crate) server: Arc<quinn::crypto::rustls::QuicServerConfig>,
     pub(crate) client: Arc<quinn::crypto::rustls::QuicClientConfig>,
@@ -88,17 +88,17 @@ impl Tls {
         Self::build(secret).map_err(|e| NetError::Tls(e.to_string()))
     }
 
-    /// Secures a stream as its client. With `expected`, no other key passes.
+    /// Performs a TLS client handshake on a stream. If `expected` is set, only that node's key is accepted.
     pub(crate) async fn connect<S: AsyncRead + AsyncWrite + Unpin>(
         &self,
         expected: Option<NodeId>,
         stream: S,
     ) -> io::Result<client::TlsStream<S>> {
-        let name = ServerName::try_from(name_of(expected)).map_err(io::Error::other)?;
+        let name = ServerName::try_from(server_name_or_any(expected)).map_err(io::Error::other)?;
         self.connector.connect(name, stream).await
     }
 
-    /// Secures a stream as its server.
+    /// Performs a TLS server handshake on a stream.
     pub(crate) async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
         &self,
         stream: S,
@@ -108,7 +108,7 @@ impl Tls {
 
     fn build(secret: &SecretKey) -> Result<Self, Box<dyn std::error::Error>> {
         let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let verifier = Arc::new(RawKeys { algorithms: provider.signature_verification_algorithms });
+        let verifier = Arc::new(RawKeyVerifier { algorithms: provider.signature_verification_algorithms });
         let key = certified_key(secret, &provider)?;
 
         let mut server = rustls::ServerConfig::builder_with_provider(Arc::clone(&provider))
@@ -118,7 +118,7 @@ impl Tls {
                 Arc::clone(&key),
             )));
         server.alpn_protocols = vec![ALPN.to_vec()];
-        // A resumed session would skip the client's key.
+        // A resumed session would skip the verification of the client's key.
         server.send_tls13_tickets = 0;
 
         let mut client = rustls::ClientConfig::builder_with_provider(provider)
@@ -152,13 +152,14 @@ fn certified_key(secret: &SecretKey, provider: &CryptoProvider) -> Result<Arc<Ce
     Ok(Arc::new(CertifiedKey::new(vec![CertificateDer::from(spki)], signer)))
 }
 
-/// Accepts Ed25519 keys only; as a client, only the key that the server name carries, if it carries one.
+/// A verifier that accepts only Ed25519 raw public keys. As a client, it also requires the key that the
+/// server name encodes, if any.
 #[derive(Debug)]
-struct RawKeys {
+struct RawKeyVerifier {
     algorithms: WebPkiSupportedAlgorithms,
 }
 
-impl RawKeys {
+impl RawKeyVerifier {
     fn verify_signature(
         &self,
         message: &[u8],
@@ -170,11 +171,11 @@ impl RawKeys {
     }
 }
 
-fn only_tls13() -> Error {
+fn tls13_required() -> Error {
     Error::PeerIncompatible(rustls::PeerIncompatible::Tls13RequiredForQuic)
 }
 
-impl ServerCertVerifier for RawKeys {
+impl ServerCertVerifier for RawKeyVerifier {
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,
@@ -183,7 +184,7 @@ impl ServerCertVerifier for RawKeys {
         _ocsp_response: &[u8],
         _now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        match (node_of_spki(end_entity.as_ref()), node_of_server_name(server_name)) {
+        match (node_from_spki(end_entity.as_ref()), node_from_server_name(server_name)) {
             (Some(given), Some(expected)) if given == expected => Ok(ServerCertVerified::assertion()),
             (Some(_), None) if server_name.to_str() == ANY_NODE => Ok(ServerCertVerified::assertion()),
             (Some(_), _) => Err(CertificateError::NotValidForName.into()),
@@ -197,7 +198,7 @@ impl ServerCertVerifier for RawKeys {
         _: &CertificateDer<'_>,
         _: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        Err(only_tls13())
+        Err(tls13_required())
     }
 
     fn verify_tls13_signature(
@@ -218,7 +219,7 @@ impl ServerCertVerifier for RawKeys {
     }
 }
 
-impl ClientCertVerifier for RawKeys {
+impl ClientCertVerifier for RawKeyVerifier {
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
         &[]
     }
@@ -229,8 +230,8 @@ impl ClientCertVerifier for RawKeys {
         _intermediates: &[CertificateDer<'_>],
         _now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        // Whether this key may come in is decided by its certificate, in the hello.
-        match node_of_spki(end_entity.as_ref()) {
+        // Admission is decided later, from the certificate in the hello.
+        match node_from_spki(end_entity.as_ref()) {
             Some(_) => Ok(ClientCertVerified::assertion()),
             None => Err(CertificateError::BadEncoding.into()),
         }
@@ -242,7 +243,7 @@ impl ClientCertVerifier for RawKeys {
         _: &CertificateDer<'_>,
         _: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        Err(only_tls13())
+        Err(tls13_required())
     }
 
     fn verify_tls13_signature(

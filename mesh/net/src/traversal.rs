@@ -1,4 +1,4 @@
-//! NAT traversal as Orbweave's own crates see it. Not a stable API.
+//! NAT traversal API for Orbweave's own crates. It is not stable.
 
 pub use crate::error::{Failure, ProxyError};
 pub use crate::join::{Attempt, JoinError, Joined, join_with_ticket as join};
@@ -8,18 +8,18 @@ pub use orbweave_paths::{Nat, PathKind, PeerPath, Reason};
 use crate::EmulatedLinks;
 use std::net::SocketAddr;
 
-/// The rate that a node relays for each peer unless configured otherwise.
+/// The default rate limit of the traffic that a node relays for each peer.
 pub const RELAY_BYTES_PER_S_DEFAULT: u64 = 16 * 1024 * 1024;
 
-/// Settings beyond [`crate::NetConfig`].
+/// Network settings in addition to [`crate::NetConfig`].
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct Options {
-    /// The rate relayed for each peer. `None` turns relaying off.
+    /// The rate limit of the traffic relayed for each peer. `None` disables relaying.
     pub relay_bytes_per_s: Option<u64>,
-    /// Another TCP port for the fallback. The mesh port always accepts it.
+    /// An additional TCP port for tunnels. The mesh port always accepts them too.
     pub fallback_port: Option<u16>,
-    /// Whether this node is on scheduled links: it then uses no probes, relays or tunnels.
+    /// Whether this node is on scheduled links, in which case it uses no probes, relays or tunnels.
     pub is_scheduled: bool,
     /// Emulated links. They carry UDP only, so libp2p and the TCP fallback are off.
     pub emulated: Option<EmulatedLinks>,
@@ -35,16 +35,17 @@ impl Default for Options {
 /// The state of a node's paths.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Report {
-    /// Peers that are linked, or heard through a member that does not relay.
+    /// The paths to peers that are linked, or that respond to probes through a member that does not relay
+    /// data.
     pub peers: Vec<PeerPath>,
     /// The type of NAT in front of this node.
     pub nat: Nat,
-    /// This node's translated addresses as peers see them, most common first.
+    /// This node's NAT-translated addresses as observed by peers, most common first.
     pub observed: Vec<SocketAddr>,
     /// Bytes forwarded for other members.
     pub relayed_bytes: u64,
     /// Packets dropped at the relay rate limit.
     pub relay_dropped_packets: u64,
-    /// Times that a link moved to another path.
+    /// Number of times that a link switched to another path.
     pub path_changes: u64,
 }

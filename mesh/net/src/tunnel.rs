@@ -1,6 +1,8 @@
-//! The TCP fallback: datagrams as WebSocket messages over TLS, with both ends pinned by node key.
+//! The TCP fallback: datagrams sent as WebSocket messages over TLS, with both ends authenticated by their
+//! node keys.
 //!
-//! A tunnel has a stand-in address and carries whatever a UDP socket would: QUIC packets and frames.
+//! A tunnel has a placeholder address and carries the same traffic as a UDP socket: QUIC packets and path
+//! frames.
 
 mod tcp;
 
@@ -24,50 +26,52 @@ use tokio::time::{Instant, timeout};
 use tokio_websockets::{ClientBuilder, Limits, Message, WebSocketStream};
 use tracing::debug;
 
-const PATH: &str = "/orbweave/1";
-/// How often a tunnel checks that it is still used, by a linked peer.
+const WEBSOCKET_PATH: &str = "/orbweave/1";
+/// Interval at which a tunnel checks that it is still in use and that its peer is linked.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
-/// Datagrams written before a flush.
-const BATCH: usize = 32;
+/// Maximum number of datagrams written before a flush.
+const WRITE_BATCH_MAX: usize = 32;
 
-/// The place of one stranger's tunnel; dropping it frees the place.
+/// A permit for one tunnel from a peer that is not linked yet. Dropping it releases the permit.
 pub(crate) type Permit = Arc<IpAddr>;
 
-/// A tunnel that this node opened. Dropping it closes it, unless it is kept.
-pub(crate) struct Opened {
+/// A guard for a tunnel that this node opened. Dropping it closes the tunnel, unless [`Self::keep`] was
+/// called.
+pub(crate) struct TunnelGuard {
     pub(crate) address: SocketAddr,
     socket: Option<Arc<Socket>>,
 }
 
-impl Opened {
-    /// Leaves the tunnel open for as long as it is used.
+impl TunnelGuard {
+    /// Leaves the tunnel open for as long as it is used, and returns its address.
     pub(crate) fn keep(mut self) -> SocketAddr {
         self.socket = None;
         self.address
     }
 }
 
-impl Drop for Opened {
+impl Drop for TunnelGuard {
     fn drop(&mut self) {
         if let Some(socket) = &self.socket {
-            socket.tunnels.open().remove(&self.address);
+            socket.tunnels.lock_open().remove(&self.address);
         }
     }
 }
 
-/// Opens a tunnel to `address`. With `expected`, any other node there is an error.
+/// Opens a tunnel to `address`. If `expected` is set, fails when a different node responds.
 pub(crate) async fn open(
     socket: &Arc<Socket>,
     tls: &Tls,
     expected: Option<NodeId>,
     address: SocketAddr,
-) -> Result<Opened, Failure> {
+) -> Result<TunnelGuard, Failure> {
     let stream = tcp::connect(address).await?;
     let handshake = async {
         let stream = tls.connect(expected, stream).await?;
-        let peer = tls::peer_of_stream(stream.get_ref().1).ok_or(std::io::ErrorKind::InvalidData)?;
-        let uri = format!("wss://{}{PATH}", tls::server_name(&peer));
-        let client = ClientBuilder::new().uri(&uri).map_err(std::io::Error::other)?.limits(limits());
+        let peer = tls::stream_peer(stream.get_ref().1).ok_or(std::io::ErrorKind::InvalidData)?;
+        let uri = format!("wss://{}{WEBSOCKET_PATH}", tls::server_name(&peer));
+        let client =
+            ClientBuilder::new().uri(&uri).map_err(std::io::Error::other)?.limits(websocket_limits());
         let (websocket, _) = client.connect_on(stream).await.map_err(std::io::Error::other)?;
         Ok::<_, std::io::Error>((peer, websocket))
     };
@@ -75,14 +79,14 @@ pub(crate) async fn open(
     let (peer, websocket) = done.map_err(|error| {
         Failure::Other(format!("connected, but no Orbweave TCP fallback responds there ({error})"))
     })?;
-    Ok(Opened { address: start(socket, peer, websocket, None), socket: Some(Arc::clone(socket)) })
+    Ok(TunnelGuard { address: spawn_tunnel(socket, peer, websocket, None), socket: Some(Arc::clone(socket)) })
 }
 
-pub(crate) fn limits() -> Limits {
+pub(crate) fn websocket_limits() -> Limits {
     Limits::default().max_payload_len(Some(TUNNEL_DATAGRAM_BYTES_MAX))
 }
 
-pub(crate) fn start<S: AsyncRead + AsyncWrite + Unpin + Send + 'static>(
+pub(crate) fn spawn_tunnel<S: AsyncRead + AsyncWrite + Unpin + Send + 'static>(
     socket: &Arc<Socket>,
     peer: NodeId,
     websocket: WebSocketStream<S>,
@@ -91,15 +95,15 @@ pub(crate) fn start<S: AsyncRead + AsyncWrite + Unpin + Send + 'static>(
     let (queue, outgoing) = mpsc::channel(TUNNEL_QUEUE_PACKETS);
     let (address, socket) = (socket.tunnels.insert(peer, queue), Arc::clone(socket));
     tokio::spawn(async move {
-        let ended = carry(&socket, (peer, address), websocket, outgoing, permit).await;
+        let ended = run_tunnel(&socket, (peer, address), websocket, outgoing, permit).await;
         debug!(peer = %peer.short(), ?ended, "a tunnel closed");
-        socket.tunnels.open().remove(&address);
+        socket.tunnels.lock_open().remove(&address);
         socket.with_paths(|paths, now| paths.handle_tunnel_closed(now, peer, address));
     });
     address
 }
 
-async fn carry<S: AsyncRead + AsyncWrite + Unpin>(
+async fn run_tunnel<S: AsyncRead + AsyncWrite + Unpin>(
     socket: &Socket,
     (peer, address): (NodeId, SocketAddr),
     websocket: WebSocketStream<S>,
@@ -110,7 +114,7 @@ async fn carry<S: AsyncRead + AsyncWrite + Unpin>(
     let is_used = AtomicBool::new(false);
     let write = async {
         let mut batch = Vec::new();
-        while outgoing.recv_many(&mut batch, BATCH).await > 0 {
+        while outgoing.recv_many(&mut batch, WRITE_BATCH_MAX).await > 0 {
             is_used.store(true, Ordering::Relaxed);
             for datagram in batch.drain(..) {
                 sink.feed(Message::binary(datagram)).await?;
@@ -120,7 +124,7 @@ async fn carry<S: AsyncRead + AsyncWrite + Unpin>(
         Ok(())
     };
     let read = async {
-        // Anything else ends the tunnel: responses to pings would queue up without a limit.
+        // Any non-binary message ends the tunnel, because responses to pings could queue up without limit.
         while let Some(message) = stream.next().await.transpose()?.filter(Message::is_binary) {
             is_used.store(true, Ordering::Relaxed);
             socket.receive_tunnelled(address, &message.into_payload().into());
@@ -129,15 +133,16 @@ async fn carry<S: AsyncRead + AsyncWrite + Unpin>(
         Ok(())
     };
     let expire = async {
-        let (mut used, mut linked) = (Instant::now(), Instant::now());
-        while used.min(linked).elapsed() < TUNNEL_IDLE_TIMEOUT && socket.tunnels.open().contains_key(&address)
+        let (mut last_used, mut last_linked) = (Instant::now(), Instant::now());
+        while last_used.min(last_linked).elapsed() < TUNNEL_IDLE_TIMEOUT
+            && socket.tunnels.lock_open().contains_key(&address)
         {
             tokio::time::sleep(CHECK_INTERVAL).await;
             if is_used.swap(false, Ordering::Relaxed) {
-                used = Instant::now();
+                last_used = Instant::now();
             }
             if socket.with_paths(|paths, now| paths.path_of(now, peer).is_some()) {
-                linked = Instant::now();
+                last_linked = Instant::now();
                 drop(permit.take());
             }
         }

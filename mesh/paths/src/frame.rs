@@ -1,60 +1,60 @@
 //! The frame that carries QUIC packets and probes from one hop to the next.
 //!
-//! | bytes | field |
+//! | Bytes | Field |
 //! |---|---|
-//! | 1 | [kind](Kind); the two top bits are clear, which they never are in a QUIC packet |
-//! | 1 | relays passed so far; the top bit is set if one of them does not relay data |
+//! | 1 | [kind](Kind); the two top bits are clear, which never happens in a QUIC packet |
+//! | 1 | number of relays traversed; the top bit is set if one of them does not relay data |
 //! | 8, 8 | [short ids](ShortId) of source and destination |
 //! | 4 | the low bits of this hop's frame counter |
 //! | any | payload |
-//! | 10 | keyed BLAKE3 of all the above and the whole counter, under this hop's key |
+//! | 10 | keyed BLAKE3 of all the above and the full counter, under this hop's key |
 //!
 //! The overhead is 32 bytes, so that QUIC's smallest packet (1,200 bytes) fits IPv6's smallest MTU.
 
 pub use crate::address::ShortId;
 
-pub(crate) const COUNTER_AT: usize = 18;
+pub(crate) const COUNTER_OFFSET: usize = 18;
 pub(crate) const HEADER_BYTES: usize = 22;
 pub(crate) const MAC_BYTES: usize = 10;
-/// Bytes that a frame adds to its payload.
+/// Number of bytes that a frame adds to its payload.
 pub const OVERHEAD_BYTES: usize = HEADER_BYTES + MAC_BYTES;
-/// Relays on one path.
+/// Maximum number of relays on one path.
 pub const HOPS_MAX: u8 = 15;
-const REFUSED: u8 = 0x80;
+const PROBE_ONLY_FLAG: u8 = 0x80;
 
-/// Whether a datagram is a frame and not a QUIC packet.
+/// Returns whether a datagram is a frame rather than a QUIC packet.
 pub fn is_frame(datagram: &[u8]) -> bool {
     datagram.first().is_some_and(|first| first & 0xc0 == 0)
 }
 
-/// The content of a frame.
+/// The type of a frame's payload.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
     /// A QUIC packet of a connection whose handshake was relayed.
     Virtual = 1,
-    /// A QUIC packet of a connection that left the path of its handshake.
+    /// A QUIC packet of a connection that has moved off the path of its handshake.
     Diverted = 2,
     /// A [`Message`](crate::message::Message).
     Control = 3,
 }
 
-/// The addressing of a frame.
+/// The header of a frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Header {
-    /// The content.
+    /// The type of the payload.
     pub kind: Kind,
-    /// Relays passed so far.
+    /// Number of relays traversed so far.
     pub hops: u8,
-    /// Whether one of them forwards probes only.
-    pub is_refused: bool,
+    /// Whether one of the relays traversed forwards only probes, not data.
+    pub is_probe_only: bool,
     /// The node that created the frame.
     pub source: ShortId,
-    /// The node that consumes it.
+    /// The frame's final recipient.
     pub destination: ShortId,
 }
 
 impl Header {
-    /// Splits a frame into header and payload. Nothing is authenticated yet.
+    /// Splits a frame into header and payload, without authenticating it.
     pub fn parse(frame: &[u8]) -> Option<(Self, &[u8])> {
         let (&[kind, flags], rest) = frame.split_first_chunk()?;
         let (source, rest) = rest.split_first_chunk()?;
@@ -65,16 +65,19 @@ impl Header {
         let header = Self {
             kind,
             hops: flags & HOPS_MAX,
-            is_refused: flags & REFUSED != 0,
+            is_probe_only: flags & PROBE_ONLY_FLAG != 0,
             source: ShortId(u64::from_be_bytes(*source)),
             destination: ShortId(u64::from_be_bytes(*destination)),
         };
         Some((header, payload))
     }
 
-    /// Appends the fields before the counter.
+    /// Appends the header fields that precede the counter to `out`.
     pub(crate) fn write(&self, out: &mut Vec<u8>) {
-        out.extend_from_slice(&[self.kind as u8, self.hops | if self.is_refused { REFUSED } else { 0 }]);
+        out.extend_from_slice(&[
+            self.kind as u8,
+            self.hops | if self.is_probe_only { PROBE_ONLY_FLAG } else { 0 },
+        ]);
         out.extend_from_slice(&self.source.0.to_be_bytes());
         out.extend_from_slice(&self.destination.0.to_be_bytes());
     }

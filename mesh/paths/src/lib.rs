@@ -1,21 +1,21 @@
 //! Path selection beneath QUIC: direct, hole-punched, through a TCP tunnel, or relayed by members.
 //!
 //! [`Paths`] is a sans-IO state machine. A driver passes every packet through it, drains
-//! [`Paths::poll_output`] after each call, and calls [`Paths::handle_timeout`] at
-//! [`Paths::next_timeout`]. The crate serves Orbweave's own crates and has no stable API.
+//! [`Paths::poll_output`] after each call, and calls [`Paths::handle_timeout`] at [`Paths::next_timeout`].
+//! The crate is internal to Orbweave and has no stable API.
 //!
-//! QUIC knows a connection by one remote address, its *home*: the UDP address or the
-//! [tunnel](tunnel_address) on which the handshake ran, or the [peer's stand-in](peer_address) if the
-//! handshake was relayed. While the home works, packets travel unchanged and nothing is probed. On any
-//! other path they travel in [frames](frame), which each hop authenticates.
+//! QUIC identifies a connection by one remote address, its *home*: the UDP address or the
+//! [tunnel](tunnel_address) on which the handshake ran, or the [peer's placeholder address](peer_address) if
+//! the handshake was relayed. While the home path works, packets are sent unchanged and nothing is probed. On
+//! any other path they are wrapped in [frames](frame), which each hop authenticates.
 //!
-//! | the driver | calls |
+//! | When the driver | it calls |
 //! |---|---|
 //! | sends QUIC packets | [`Paths::route`], then [`Paths::seal`] for each packet if they need frames |
 //! | receives a datagram | [`Paths::handle_frame`] if [`is_frame`], otherwise [`Paths::handle_plain`] |
-//! | dials, and gets no quick response | [`Paths::seek`]; after [`Output::Dial`] it dials [`peer_address`] |
+//! | dials, and gets no quick response | [`Paths::find_relay`]; after [`Output::Dial`] it dials [`peer_address`] |
 //! | completes a handshake | [`Paths::handle_handshake`] |
-//! | admits or loses a link | [`Paths::handle_link_up`], [`Paths::handle_link_lost`], or [`Paths::handle_link_down`] for good |
+//! | admits or loses a link | [`Paths::handle_link_up`], [`Paths::handle_link_lost`], or [`Paths::handle_link_down`] if the loss is final |
 //!
 //! ```
 //! use orbweave_model::{Mono, NodeId};
@@ -41,7 +41,7 @@ mod paths;
 mod peer;
 mod session;
 
-pub use address::{is_stand_in, is_tunnel, peer_address, tunnel_address};
+pub use address::{is_placeholder, is_tunnel, peer_address, tunnel_address};
 pub use frame::is_frame;
 pub use paths::observed::Nat;
 pub use paths::relay::Received;

@@ -1,4 +1,4 @@
-//! Probes and their responses. CBOR maps with integer keys; unknown keys are skipped.
+//! Probes and their responses, encoded as CBOR maps with integer keys. Unknown keys are skipped.
 
 use minicbor::bytes::ByteVec;
 use minicbor::{Decode, Encode};
@@ -7,7 +7,7 @@ use orbweave_model::{NodeId, PublicKey, Signature, wire};
 use orbweave_trust::{SecretKey, Strict};
 use std::net::SocketAddr;
 
-/// The largest encoded message.
+/// Maximum size of an encoded message.
 const BYTES_MAX: usize = 1_024;
 
 /// The payload of a control frame. Exactly one field is set.
@@ -25,14 +25,14 @@ pub struct Message {
     pub signed_pong: Option<SignedPong>,
 }
 
-/// Tests one path.
+/// A probe that tests one path.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
 pub struct Ping {
-    /// Identifies the probe.
+    /// A random number that identifies the probe.
     #[n(0)]
     pub nonce: u64,
-    /// Asks the receiver to probe too: it verifies its own direction, and opens its NAT.
+    /// Whether the receiver should send probes too, to verify its own direction and open its NAT.
     #[n(1)]
     pub wants_probes: bool,
 }
@@ -44,13 +44,13 @@ pub struct Pong {
     /// The probe's nonce.
     #[n(0)]
     pub nonce: u64,
-    /// The probe's source address, if it came over UDP.
+    /// The probe's source address as the responder observed it, if the probe came over UDP.
     #[n(1)]
     pub observed: Option<SocketAddr>,
-    /// Whether QUIC accepts unframed packets from there.
+    /// Whether the responder's QUIC connection accepts unframed packets from the probe's source address.
     #[n(2)]
     pub is_home: bool,
-    /// The number of peers that the responder keeps probing. The prober slows down accordingly.
+    /// The number of peers that the responder is continually probing. The prober slows down accordingly.
     #[n(3)]
     pub probed_peers: u16,
 }
@@ -74,22 +74,22 @@ pub struct RelayedPong {
     /// The probe's nonce.
     #[n(0)]
     pub nonce: u64,
-    /// Identifies the responder's process, if it has a link to the prober.
+    /// The id of the responder's process, if the responder has a link to the prober.
     #[n(1)]
     pub boot: Option<u64>,
-    /// Relays that the probe passed.
+    /// Number of relays that the probe traversed.
     #[n(2)]
     pub hops: u8,
-    /// Whether one of them does not relay data.
+    /// Whether one of the relays traversed forwards only probes, not data.
     #[n(3)]
-    pub is_refused: bool,
+    pub is_probe_only: bool,
     /// The short id of the last relay, which reaches the responder directly.
     #[n(4)]
     pub last_relay: u64,
     /// Addresses at which the responder may be reachable.
     #[n(5)]
     pub addresses: Vec<SocketAddr>,
-    /// The short id of the prober, which a relay could otherwise change.
+    /// The short id of the prober. It is signed because a relay could otherwise change it.
     #[n(6)]
     pub prober: u64,
     /// See [`Pong::probed_peers`].
@@ -98,12 +98,12 @@ pub struct RelayedPong {
 }
 
 impl Message {
-    /// The bytes on the wire.
+    /// Encodes the message for the wire.
     pub fn encode(&self) -> Vec<u8> {
         wire::encode(self)
     }
 
-    /// `None` if the bytes are malformed or too long.
+    /// Decodes a message. Returns `None` if the bytes are malformed or too long.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         wire::decode_open("a path probe", bytes, BYTES_MAX).ok()
     }
@@ -119,12 +119,12 @@ impl RelayedPong {
 
 impl SignedPong {
     /// Decodes the body without checking the signature.
-    pub fn unverified(&self) -> Option<RelayedPong> {
+    pub fn decode_unverified(&self) -> Option<RelayedPong> {
         let pong: RelayedPong = wire::decode_open("a probe response", &self.body, BYTES_MAX).ok()?;
         (pong.addresses.len() <= ADDRESSES_MAX).then_some(pong)
     }
 
-    /// Whether `node` signed the body.
+    /// Returns whether `node` signed the body.
     pub fn is_signed_by(&self, node: NodeId) -> bool {
         Strict::check_path_probe(&PublicKey(node.0), &self.body, &self.signature)
     }

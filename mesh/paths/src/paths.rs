@@ -1,4 +1,4 @@
-//! The state machine: links, addresses, and the route of each outgoing packet.
+//! The path state machine: tracks links and addresses, and routes each outgoing packet.
 
 pub(crate) mod observed;
 mod probing;
@@ -7,10 +7,10 @@ pub(crate) mod relay;
 pub(crate) mod report;
 mod responses;
 
-use crate::address::{ShortId, is_stand_in, is_tunnel, is_unicast};
-use crate::bucket::Bucket;
+use crate::address::{ShortId, is_placeholder, is_tunnel, is_unicast};
+use crate::bucket::TokenBucket;
 use crate::frame::{Header, Kind};
-use crate::peer::{Health, Link, Path, Peer, Retry};
+use crate::peer::{Health, Link, Path, Peer, RetryState};
 use crate::session::Session;
 use orbweave_model::limit::{ADDRESSES_MAX, MEMBERS_MAX};
 use orbweave_model::{Mono, NodeId};
@@ -23,22 +23,23 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// Peers that are linked or sought. Half of the room is for links.
+/// Maximum number of peers that are linked or being searched for. Half of the capacity is reserved for links.
 const PEERS_MAX: usize = 2 * MEMBERS_MAX;
-/// How long a peer is probed after a dial. Longer than the node's longest pause between dials.
-pub(crate) const SEEK_FOR: Duration = Duration::from_secs(75);
-/// Probes through relays that are not in use, per second and in one burst.
+/// Duration for which an unlinked peer is probed after a dial. It exceeds the node's longest delay between
+/// dials.
+pub(crate) const SEARCH_DURATION: Duration = Duration::from_secs(75);
+/// Rate limit and burst size for probes through relays that are not in use.
 const SEARCH_PROBES_PER_S: u64 = 200;
 
-/// The settings of one node.
+/// The configuration of one node's path selection.
 pub struct Config {
     /// The node's key.
     pub key: SecretKey,
-    /// Identifies this process; peers see it as [`LinkInfo::boot`].
+    /// The id of this run of the process. Peers receive it as [`LinkInfo::boot`].
     pub boot: u64,
-    /// Seeds nonces and the choice of relays. Must be unpredictable.
+    /// The random seed for nonces and the choice of relays. Must be unpredictable.
     pub seed: [u8; 32],
-    /// The rate that this node relays for each neighbour. `None` forwards probes only.
+    /// The rate limit of the traffic relayed for each neighbour. With `None`, only probes are forwarded.
     pub relay_bytes_per_s: Option<u64>,
 }
 
@@ -47,32 +48,33 @@ pub struct Config {
 pub struct LinkInfo {
     /// The peer.
     pub peer: NodeId,
-    /// Identifies the peer's process.
+    /// The id of this run of the peer's process.
     pub boot: u64,
     /// The connection's remote address.
     pub home: SocketAddr,
     /// The handshake's round-trip time.
     pub rtt: Duration,
-    /// Whether the peer dialled.
+    /// Whether this node accepted the connection, rather than dialled it.
     pub accepted: bool,
-    /// `None` if the peer does not support paths: it is only watched for silence.
+    /// The parameters for exchanging frames. `None` if the peer does not support path selection, in which
+    /// case the link is only monitored for unresponsiveness.
     pub session: Option<SessionInfo>,
 }
 
-/// The terms on which two nodes exchange frames.
+/// The parameters with which two nodes exchange frames.
 #[derive(Debug, Clone)]
 pub struct SessionInfo {
-    /// Known to both ends of this connection and to nobody else.
+    /// A secret shared only by the two ends of this connection.
     pub secret: [u8; 32],
     /// Whether the peer relays data.
     pub relays: bool,
     /// Whether the peer is in another zone.
     pub is_remote: bool,
-    /// This node's UDP address as the peer sees it.
+    /// This node's UDP address as observed by the peer.
     pub observed: Option<SocketAddr>,
 }
 
-/// Work for the driver.
+/// An action or notification for the driver.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Output {
     /// Send this frame to a UDP address or a tunnel.
@@ -82,31 +84,31 @@ pub enum Output {
         /// The frame.
         frame: Vec<u8>,
     },
-    /// Dial the peer: a relay reaches it, or its link is silent. See [`Paths::has_route`].
+    /// Dial the peer, because a relay reaches it or its link is unresponsive. See [`Paths::has_route`].
     Dial(NodeId),
     /// Open a tunnel to one of the peer's [addresses](Paths::addresses_of), then call [`Paths::handle_tunnel_open`].
     OpenTunnel(NodeId),
-    /// The link has another path, or works again: its congestion state is out of date.
+    /// The link switched paths or recovered, so its congestion state is stale.
     PathChanged(NodeId),
-    /// Close the link: another node now has its home address.
+    /// Close the link, because another node has taken over its remote address.
     Close(NodeId),
     /// The peer proved that it is alive, but no path to it carries data.
-    Heard {
+    AliveWithoutPath {
         /// The peer.
         peer: NodeId,
     },
-    /// [`Paths::public_addresses`] may have changed.
-    Observed,
+    /// The result of [`Paths::public_addresses`] may have changed.
+    ObservedAddressesChanged,
 }
 
-/// How to send QUIC packets.
+/// The routing decision for outgoing QUIC packets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Route {
-    /// Unchanged, to the address that QUIC gave.
+    /// Send the packets unchanged, to the address that QUIC specified.
     Plain,
-    /// Each in a frame made by [`Paths::seal`].
+    /// Wrap each packet in a frame with [`Paths::seal`].
     Framed(Hop),
-    /// There is no path.
+    /// Drop the packets, because there is no path.
     Drop,
 }
 
@@ -119,21 +121,22 @@ pub struct Hop {
     pub(crate) header: Header,
 }
 
-/// The paths from one node to its peers.
+/// The sans-IO state machine that selects the path from one node to each of its peers.
 pub struct Paths {
     pub(crate) config: Config,
     pub(crate) id: NodeId,
-    pub(crate) me: ShortId,
+    pub(crate) short_id: ShortId,
     pub(crate) rng: ChaCha8Rng,
     pub(crate) peers: BTreeMap<ShortId, Peer>,
-    /// Links by home address, except those whose handshake was relayed.
+    /// Linked peers by home address (the remote address of the handshake), except those whose handshake was
+    /// relayed.
     homes: BTreeMap<SocketAddr, ShortId>,
-    /// Neighbours by the source addresses of their frames.
+    /// Neighbours, keyed by the source addresses of their frames.
     pub(crate) sources: BTreeMap<SocketAddr, ShortId>,
     pub(crate) routes: Routes,
     pub(crate) own_addresses: Vec<SocketAddr>,
-    pub(crate) search_budget: Bucket,
-    /// Peers without a working UDP path, at the end of the last round.
+    pub(crate) search_budget: TokenBucket,
+    /// The number of peers without a working UDP path at the end of the last probe round.
     pub(crate) probed_peers: u16,
     pub(crate) totals: Totals,
     pub(crate) timers: BTreeSet<(Mono, ShortId)>,
@@ -141,12 +144,12 @@ pub struct Paths {
 }
 
 impl Paths {
-    /// A node without links.
+    /// Creates the state machine, with no links.
     pub fn new(config: Config) -> Self {
         let id = config.key.node_id();
         Self {
             id,
-            me: id.into(),
+            short_id: id.into(),
             rng: ChaCha8Rng::from_seed(config.seed),
             config,
             peers: BTreeMap::new(),
@@ -154,7 +157,7 @@ impl Paths {
             sources: BTreeMap::new(),
             routes: Routes::default(),
             own_addresses: Vec::new(),
-            search_budget: Bucket::new(SEARCH_PROBES_PER_S, SEARCH_PROBES_PER_S),
+            search_budget: TokenBucket::new(SEARCH_PROBES_PER_S, SEARCH_PROBES_PER_S),
             probed_peers: 0,
             totals: Totals::default(),
             timers: BTreeSet::new(),
@@ -162,8 +165,8 @@ impl Paths {
         }
     }
 
-    /// A handshake with `peer` completed at `home`. The hello must not be diverted along with the
-    /// packets of an earlier connection to that address.
+    /// Handles a completed handshake with `peer` at `home`. Resets the routing for that address, so that the
+    /// hello is not diverted along with the packets of an earlier connection.
     pub fn handle_handshake(&mut self, now: Mono, peer: NodeId, home: SocketAddr) {
         let Some(owner) = self.homes.get(&home).and_then(|id| self.peers.get_mut(id)) else { return };
         if owner.id != peer {
@@ -175,7 +178,7 @@ impl Paths {
         }
     }
 
-    /// This connection is now the link to its peer.
+    /// Registers a connection as the link to its peer, replacing any earlier one.
     pub fn handle_link_up(&mut self, now: Mono, info: LinkInfo) {
         let LinkInfo { peer, boot, home, rtt, accepted, session } = info;
         self.handle_handshake(now, peer, home);
@@ -184,7 +187,7 @@ impl Paths {
             return;
         }
         let old = self.unlink(id).filter(|old| old.boot == boot);
-        let is_relayed = ShortId::of_address(home).is_some();
+        let is_relayed = ShortId::from_address(home).is_some();
         let path = match self.routes.get(now, id) {
             Some(route) if is_relayed => Path::Relay(route.via),
             _ if is_relayed => Path::Relay(id),
@@ -195,7 +198,7 @@ impl Paths {
         let link = Link {
             home,
             boot,
-            since: now,
+            established_at: now,
             accepted,
             sessions: current.into_iter().chain(previous).collect(),
             relays: session.as_ref().is_some_and(|session| session.relays),
@@ -206,32 +209,32 @@ impl Paths {
             is_plain: !is_relayed,
             rtt,
             health: Health::Working,
-            unanswered: 0,
-            silent_at: None,
+            unanswered_packets: 0,
+            silence_deadline: None,
             sources: Vec::new(),
             data_budget: relay::data_budget(self.config.relay_bytes_per_s),
             control_budget: relay::control_budget(),
         };
         let is_neighbour = link.neighbour_address().is_some();
         let Some(entry) = self.peers.get_mut(&id) else { return };
-        // By then the other side has the link too.
+        // Delay the first probe round until the peer has registered the link too.
         entry.next_round = (!path.is_udp()).then(|| now + rtt + Duration::from_millis(20));
-        (entry.round, entry.rounds, entry.refused, entry.sought_until) = (None, 0, None, Mono(0));
+        (entry.round, entry.rounds, entry.probe_only_response, entry.search_until) = (None, 0, None, Mono(0));
         entry.tunnel = Some(home).filter(|home| is_tunnel(*home)).or(entry.tunnel);
         entry.link = Some(link);
         if !is_relayed {
             self.homes.insert(home, id);
             self.add_source(id, home);
         }
-        self.schedule(id);
-        self.outputs.push_back(Output::Observed);
+        self.update_timer(id);
+        self.outputs.push_back(Output::ObservedAddressesChanged);
         if is_neighbour {
-            self.offer_relay(now, id);
+            self.try_new_relay(now, id);
         }
     }
 
-    /// A second connection to a linked peer was admitted, and lost the tie-break. The peer may use
-    /// its keys until it knows that.
+    /// Adds the session keys of a second admitted connection that lost the tie-break. The peer may use those
+    /// keys until it has resolved the tie-break too.
     pub fn handle_spare_session(&mut self, peer: NodeId, secret: &[u8; 32]) {
         let session = Session::new(secret, self.id, peer);
         if let Some(link) = self.link_mut(peer.into()).filter(|link| link.has_session()) {
@@ -240,38 +243,38 @@ impl Paths {
         }
     }
 
-    /// The link ended, or the peer's admission did. Nothing is relayed from or to it any more.
+    /// Removes a peer whose link ended or whose admission was withdrawn, and stops relaying from and to it.
     pub fn handle_link_down(&mut self, now: Mono, peer: NodeId) {
         let id = ShortId::from(peer);
         if self.peer(peer).is_none() {
             return;
         }
         if self.unlink(id).is_some() {
-            self.outputs.push_back(Output::Observed);
+            self.outputs.push_back(Output::ObservedAddressesChanged);
         }
         self.remove(id);
-        self.reroute_users_of(now, id);
+        self.reroute_peers_using(now, id);
     }
 
-    /// A dial gets no response: looks for a relay that reaches the peer.
-    pub fn seek(&mut self, now: Mono, peer: NodeId) {
+    /// Starts searching for a relay that reaches the peer. Call this when a dial gets no response.
+    pub fn find_relay(&mut self, now: Mono, peer: NodeId) {
         let Some(entry) = self.entry(peer, PEERS_MAX / 2).filter(|entry| entry.link.is_none()) else {
             return;
         };
-        entry.sought_until = now + SEEK_FOR;
+        entry.search_until = now + SEARCH_DURATION;
         self.start_round(now, peer.into(), false);
     }
 
-    /// Whether a dial of the peer's [stand-in](crate::peer_address) would find a relay.
+    /// Returns whether a dial of the peer's [placeholder address](crate::peer_address) would find a relay.
     pub fn has_route(&self, now: Mono, peer: NodeId) -> bool {
         let route = self.routes.get(now, peer.into());
         route.is_some_and(|route| {
-            route.is_recent(now) && !route.is_refused && self.neighbour(route.via).is_some()
+            route.is_recent(now) && !route.is_probe_only && self.neighbour_address(route.via).is_some()
         })
     }
 
-    /// Sets the published addresses of a peer that is linked or sought. New ones are probed if
-    /// the link could do better.
+    /// Sets the published addresses of a peer that is linked or being searched for. New addresses are probed
+    /// unless the link has a usable UDP path.
     pub fn set_peer_addresses(&mut self, now: Mono, peer: NodeId, addresses: &[SocketAddr]) {
         let Some(entry) = self.peers.get_mut(&peer.into()).filter(|entry| entry.id == peer) else { return };
         let usable = addresses.iter().copied().filter(|address| is_unicast(*address));
@@ -280,12 +283,12 @@ impl Paths {
         entry.published = addresses;
         let is_degraded = |link: &Link| link.health == Health::Lost || !link.path.is_udp();
         if has_new && entry.link.as_ref().is_some_and(is_degraded) {
-            (entry.redial, entry.tunnel_retry) = (Retry::default(), Retry::default());
+            (entry.redial, entry.tunnel_retry) = (RetryState::default(), RetryState::default());
             self.probe_soon(now, peer.into());
         }
     }
 
-    /// Every UDP address at which a peer may be.
+    /// Returns all known UDP addresses of a peer.
     pub fn addresses_of(&self, peer: NodeId) -> Vec<SocketAddr> {
         self.peer(peer).map(Peer::addresses).unwrap_or_default()
     }
@@ -295,26 +298,27 @@ impl Paths {
         self.own_addresses = addresses.iter().copied().take(ADDRESSES_MAX).collect();
     }
 
-    /// A network interface changed: verifies every path.
+    /// Re-verifies every path after a network interface has changed.
     pub fn handle_network_change(&mut self, now: Mono) {
         for id in self.peers.keys().copied().collect::<Vec<_>>() {
             if let Some(peer) = self.peers.get_mut(&id) {
-                (peer.rounds, peer.redial, peer.tunnel_retry) = (0, Retry::default(), Retry::default());
+                (peer.rounds, peer.redial, peer.tunnel_retry) =
+                    (0, RetryState::default(), RetryState::default());
                 peer.round = None;
             }
             self.start_round(now, id, false);
         }
     }
 
-    /// QUIC followed the peer to a new address by itself, as after a NAT rebinding. Probing it makes
-    /// the peer use frames, which return the connection to its home address.
+    /// Handles a QUIC migration of the peer to a new address, for example after a NAT rebinding. Probing that
+    /// address makes the peer use frames, which return the connection to its home address.
     pub fn handle_migration(&mut self, now: Mono, peer: NodeId, address: SocketAddr) {
         let Some(entry) = self.peers.get_mut(&peer.into()).filter(|_| is_unicast(address)) else { return };
-        entry.learn(address);
+        entry.add_address(address);
         self.start_round(now, peer.into(), false);
     }
 
-    /// A tunnel to the peer is open.
+    /// Registers and probes a newly opened tunnel to the peer.
     pub fn handle_tunnel_open(&mut self, now: Mono, peer: NodeId, tunnel: SocketAddr) {
         if let Some(entry) = self.peers.get_mut(&peer.into()) {
             entry.tunnel = Some(tunnel);
@@ -322,41 +326,43 @@ impl Paths {
         }
     }
 
-    /// A tunnel to the peer closed.
+    /// Removes a closed tunnel, and searches for another path if the link was using it.
     pub fn handle_tunnel_closed(&mut self, now: Mono, peer: NodeId, tunnel: SocketAddr) {
         let Some(entry) = self.peers.get_mut(&peer.into()) else { return };
         entry.tunnel.take_if(|open| *open == tunnel);
         if entry.link.as_ref().is_some_and(|link| link.path == Path::Direct(tunnel)) {
-            self.suspect(now, peer.into());
+            self.mark_suspect(now, peer.into());
         }
     }
 
-    /// Routes `packets` QUIC packets for the address `to`. `is_handshake` means a long header.
+    /// Returns the route for `packets` QUIC packets addressed to `to`. `is_handshake` is true for packets
+    /// with a long header.
     pub fn route(&mut self, now: Mono, to: SocketAddr, packets: usize, is_handshake: bool) -> Route {
-        if let Some(id) = ShortId::of_address(to) {
+        if let Some(id) = ShortId::from_address(to) {
             return self.route_virtual(now, id, packets, is_handshake);
         }
         let Some(&id) = self.homes.get(&to).filter(|_| !is_handshake) else { return Route::Plain };
         match self.count_sent(now, id, packets) {
             Some(link) if !link.is_plain => {
                 let path = link.path;
-                self.hop(Kind::Diverted, id, path).map_or(Route::Drop, Route::Framed)
+                self.first_hop(Kind::Diverted, id, path).map_or(Route::Drop, Route::Framed)
             }
             _ => Route::Plain,
         }
     }
 
-    /// A new connection must not depend on the path of the link that it is meant to replace.
+    /// Routes packets addressed to a relayed peer's placeholder address. Handshakes prefer a learned route,
+    /// because a new connection must not depend on the path of the link that it replaces.
     fn route_virtual(&mut self, now: Mono, id: ShortId, packets: usize, is_handshake: bool) -> Route {
         let link = self.count_sent(now, id, if is_handshake { 0 } else { packets });
         let link = link.filter(|link| link.has_session()).map(|link| (link.path, link.health));
-        let of_link = link.and_then(|(path, _)| self.hop(Kind::Virtual, id, path));
+        let link_hop = link.and_then(|(path, _)| self.first_hop(Kind::Virtual, id, path));
         let is_trusted = !is_handshake && link.is_some_and(|(_, health)| health == Health::Working);
         let learned = || {
-            let route = self.routes.get(now, id).filter(|route| !route.is_refused)?;
-            self.hop(Kind::Virtual, id, Path::Relay(route.via))
+            let route = self.routes.get(now, id).filter(|route| !route.is_probe_only)?;
+            self.first_hop(Kind::Virtual, id, Path::Relay(route.via))
         };
-        let hop = if is_trusted { of_link.or_else(learned) } else { learned().or(of_link) };
+        let hop = if is_trusted { link_hop.or_else(learned) } else { learned().or(link_hop) };
         hop.map_or(Route::Drop, Route::Framed)
     }
 
@@ -367,42 +373,42 @@ impl Paths {
         }
     }
 
-    /// QUIC packets arrived without a frame.
+    /// Records that unframed QUIC packets arrived from `from`.
     pub fn handle_plain(&mut self, now: Mono, from: SocketAddr) {
         if let Some(&id) = self.homes.get(&from) {
             self.count_received(now, id);
         }
     }
 
-    /// The next piece of work for the driver.
+    /// Returns the next output for the driver, if any.
     pub fn poll_output(&mut self) -> Option<Output> {
         self.outputs.pop_front()
     }
 
-    /// Whether [`Paths::poll_output`] has work.
+    /// Returns whether [`Paths::poll_output`] would return an output.
     pub fn has_output(&self) -> bool {
         !self.outputs.is_empty()
     }
 
-    /// When to call [`Paths::handle_timeout`].
+    /// Returns the time at which to call [`Paths::handle_timeout`].
     pub fn next_timeout(&self) -> Option<Mono> {
         self.timers.first().map(|(at, _)| *at)
     }
 
     pub(crate) fn count_sent(&mut self, now: Mono, id: ShortId, packets: usize) -> Option<&Link> {
         if self.link_mut(id)?.count_sent(now, packets) {
-            self.schedule(id);
+            self.update_timer(id);
         }
         self.link(id)
     }
 
     pub(crate) fn count_received(&mut self, now: Mono, id: ShortId) {
         let Some(Peer { id: peer, link: Some(link), round, .. }) = self.peers.get_mut(&id) else { return };
-        link.clear_silence();
+        link.reset_silence_timer();
         if let Some(round) = round {
             round.has_traffic = true;
         }
-        // Traffic proves only one direction: a peer that can respond to probes must do so.
+        // Incoming traffic proves only one direction, so a peer that supports probes must respond to one.
         match (link.health, link.has_session()) {
             (Health::Working, _) | (Health::Suspect, true) => {}
             (Health::Lost, true) => self.probe_soon(now, id),
@@ -414,52 +420,53 @@ impl Paths {
         }
     }
 
-    /// The first hop of a frame from this node.
-    pub(crate) fn hop(&self, kind: Kind, destination: ShortId, path: Path) -> Option<Hop> {
+    /// Returns the first hop for a frame that this node sends to `destination` on `path`.
+    pub(crate) fn first_hop(&self, kind: Kind, destination: ShortId, path: Path) -> Option<Hop> {
         let (neighbour, to) = match path {
             Path::Direct(address) => (destination, address),
-            Path::Relay(relay) => (relay, self.neighbour(relay)?),
+            Path::Relay(relay) => (relay, self.neighbour_address(relay)?),
         };
-        let header = Header { kind, hops: 0, is_refused: false, source: self.me, destination };
+        let header = Header { kind, hops: 0, is_probe_only: false, source: self.short_id, destination };
         self.link(neighbour)?.has_session().then_some(Hop { to, neighbour, header })
     }
 
-    /// Moves the peer's timer forward if needed. A timer that fires early does nothing.
-    pub(crate) fn schedule(&mut self, id: ShortId) {
+    /// Moves the peer's timer earlier if needed. A timer that fires too early has no effect.
+    pub(crate) fn update_timer(&mut self, id: ShortId) {
         let Some(peer) = self.peers.get_mut(&id) else { return };
-        let Some(due) = peer.next_timeout().filter(|due| peer.wake.is_none_or(|wake| *due < wake)) else {
+        let Some(due) = peer.next_timeout().filter(|due| peer.wake_at.is_none_or(|wake| *due < wake)) else {
             return;
         };
-        if let Some(old) = peer.wake.replace(due) {
+        if let Some(old) = peer.wake_at.replace(due) {
             self.timers.remove(&(old, id));
         }
         self.timers.insert((due, id));
     }
 
     pub(crate) fn remove(&mut self, id: ShortId) {
-        if let Some(wake) = self.peers.remove(&id).and_then(|peer| peer.wake) {
+        if let Some(wake) = self.peers.remove(&id).and_then(|peer| peer.wake_at) {
             self.timers.remove(&(wake, id));
         }
     }
 
     fn unlink(&mut self, id: ShortId) -> Option<Link> {
         let link = self.peers.get_mut(&id)?.link.take()?;
-        if !is_stand_in(link.home) || is_tunnel(link.home) {
+        if !is_placeholder(link.home) || is_tunnel(link.home) {
             self.homes.remove(&link.home);
         }
         link.sources.iter().for_each(|address| self.remove_source(id, *address));
         Some(link)
     }
 
-    /// The peer's entry, created while there are fewer than `limit`. `None` also if its short id is taken.
+    /// Returns the peer's entry, creating it if there are fewer than `limit` entries. Returns `None` if the
+    /// table is full or the peer's short id is taken.
     fn entry(&mut self, peer: NodeId, limit: usize) -> Option<&mut Peer> {
         let id = ShortId::from(peer);
-        if id == self.me || (self.peers.len() >= limit && !self.peers.contains_key(&id)) {
+        if id == self.short_id || (self.peers.len() >= limit && !self.peers.contains_key(&id)) {
             return None;
         }
         let entry = self.peers.entry(id).or_insert_with(|| Peer::new(peer));
         if entry.id != peer && entry.link.is_none() {
-            *entry = Peer { wake: entry.wake, ..Peer::new(peer) };
+            *entry = Peer { wake_at: entry.wake_at, ..Peer::new(peer) };
         }
         (entry.id == peer).then_some(entry)
     }
@@ -476,7 +483,7 @@ impl Paths {
         self.peers.get_mut(&id)?.link.as_mut()
     }
 
-    pub(crate) fn neighbour(&self, id: ShortId) -> Option<SocketAddr> {
+    pub(crate) fn neighbour_address(&self, id: ShortId) -> Option<SocketAddr> {
         self.link(id)?.neighbour_address()
     }
 }

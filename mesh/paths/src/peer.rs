@@ -1,24 +1,24 @@
 //! The state kept for one peer.
 
-use crate::address::{ShortId, is_stand_in, is_tunnel};
-use crate::bucket::Bucket;
+use crate::address::{ShortId, is_placeholder, is_tunnel};
+use crate::bucket::TokenBucket;
 use crate::session::Session;
 use orbweave_model::limit::ADDRESSES_MAX;
 use orbweave_model::{Backoff, Mono, NodeId};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// Packets sent without a response before the silence timer starts. One may be a bare acknowledgement;
-/// after a loss QUIC sends two more within a round trip or so.
+/// Number of packets sent without a response before the silence timer starts. The first may be ACK-only;
+/// after a loss, QUIC sends two more within about one round trip.
 const UNANSWERED_PACKETS: usize = 3;
-const SILENCE_MIN: Duration = Duration::from_millis(150);
+const SILENCE_TIMEOUT_MIN: Duration = Duration::from_millis(150);
 
-/// One way to reach a peer.
+/// A path to a peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Path {
-    /// A UDP address or a tunnel.
+    /// A direct path to a UDP address or through a tunnel.
     Direct(SocketAddr),
-    /// The first relay.
+    /// A relayed path, identified by its first relay.
     Relay(ShortId),
 }
 
@@ -27,7 +27,7 @@ impl Path {
         matches!(self, Self::Direct(address) if !is_tunnel(address))
     }
 
-    /// Lower is better: UDP, a tunnel, then relayed paths by length.
+    /// Returns the path's preference rank. Lower is better: UDP, then a tunnel, then relayed paths by length.
     pub fn rank(self, hops: u8) -> u8 {
         match self {
             Self::Direct(address) => u8::from(is_tunnel(address)),
@@ -39,82 +39,84 @@ impl Path {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Health {
     Working,
-    /// The path is in doubt: the first one that responds replaces it.
+    /// The path may have failed. The first path that responds to a probe replaces it.
     Suspect,
-    /// A whole round found no path. Packets still take the last one.
+    /// A whole probe round found no path. Packets are still sent on the last one.
     Lost,
 }
 
-/// A peer that is linked or sought.
+/// The state of a peer that is linked or being searched for.
 pub(crate) struct Peer {
     pub id: NodeId,
     pub link: Option<Link>,
-    /// Addresses from its record or a dial.
+    /// Addresses from the peer's record or from a dial.
     pub published: Vec<SocketAddr>,
-    /// Addresses from its responses and frames, newest first.
+    /// Addresses learned from the peer's responses and frames, newest first.
     pub learned: Vec<SocketAddr>,
     pub tunnel: Option<SocketAddr>,
-    pub tunnel_retry: Retry,
-    pub redial: Retry,
-    /// Until when a peer without a link is probed.
-    pub sought_until: Mono,
-    /// Until when it is also dialled: see [`crate::Paths::handle_link_lost`].
+    pub tunnel_retry: RetryState,
+    pub redial: RetryState,
+    /// The time until which the peer is probed while it has no link.
+    pub search_until: Mono,
+    /// The time until which the peer is redialled after its link was lost. See
+    /// [`crate::Paths::handle_link_lost`].
     pub rejoin_until: Mono,
     /// The relay to try first.
-    pub hint: Option<ShortId>,
-    /// The neighbour through which it last responded on a path that carries no data, and when.
-    pub refused: Option<(NodeId, Mono)>,
-    /// The number of peers that it keeps probing, by its last response.
+    pub relay_hint: Option<ShortId>,
+    /// The first relay and the time of the peer's last response on a path that carries only probes.
+    pub probe_only_response: Option<(NodeId, Mono)>,
+    /// The number of peers that this peer is continually probing, according to its last response.
     pub probed_peers: u16,
-    pub round: Option<Round>,
-    /// Rounds since the path last changed or failed.
+    pub round: Option<ProbeRound>,
+    /// Number of probe rounds since the path last changed or failed.
     pub rounds: u32,
     pub last_round: Option<Mono>,
     pub next_round: Option<Mono>,
     pub probes: Vec<Probe>,
-    /// Its entry in the timer queue.
-    pub wake: Option<Mono>,
+    /// The time of the peer's entry in the timer queue.
+    pub wake_at: Option<Mono>,
 }
 
-/// The path of an admitted connection.
+/// The path state of an admitted connection.
 pub(crate) struct Link {
     pub home: SocketAddr,
     pub boot: u64,
-    pub since: Mono,
+    pub established_at: Mono,
     pub accepted: bool,
-    /// The first seals. A second remains from a simultaneous dial. Released nodes have none.
+    /// The frame sessions. The first is used for sending; a second may remain from a simultaneous dial. Empty
+    /// for peers of older releases.
     pub sessions: Vec<Session>,
     pub relays: bool,
     pub is_remote: bool,
-    /// This node's address as the peer sees it.
+    /// This node's address as observed by the peer.
     pub observed: Option<SocketAddr>,
     pub path: Path,
     pub hops: u8,
-    /// Whether packets travel to `home` without a frame.
+    /// Whether packets are sent to `home` without a frame.
     pub is_plain: bool,
     pub rtt: Duration,
     pub health: Health,
-    pub unanswered: usize,
-    /// When the path becomes suspect unless a packet arrives.
-    pub silent_at: Option<Mono>,
-    /// Addresses from which its frames came, newest first.
+    pub unanswered_packets: usize,
+    /// The time at which the path becomes suspect unless a packet arrives.
+    pub silence_deadline: Option<Mono>,
+    /// The source addresses of the peer's frames, newest first.
     pub sources: Vec<SocketAddr>,
-    pub data_budget: Bucket,
-    pub control_budget: Bucket,
+    pub data_budget: TokenBucket,
+    pub control_budget: TokenBucket,
 }
 
-/// A few volleys of probes.
+/// A probe round, which consists of a few bursts of probes.
 #[derive(Debug)]
-pub(crate) struct Round {
-    pub volleys: u8,
-    pub next_volley: Mono,
-    /// Whether the peer asked for it; it is then not asked in return.
+pub(crate) struct ProbeRound {
+    pub bursts_sent: u8,
+    pub next_burst: Mono,
+    /// Whether the peer requested this round. If so, its probes do not request a round in return.
     pub is_reactive: bool,
-    /// Whether the path in use responded. For a peer without a link: whether any did.
+    /// Whether the path in use responded or, for a peer without a link, whether any path did.
     pub is_confirmed: bool,
-    /// Whether the peer responded on a path that carries no data.
-    pub is_heard: bool,
-    /// Whether QUIC packets arrived meanwhile.
+    /// Whether the peer responded on a path that carries only probes.
+    pub has_probe_only_response: bool,
+    /// Whether QUIC packets arrived during the round.
     pub has_traffic: bool,
 }
 
@@ -127,21 +129,21 @@ pub(crate) struct Probe {
 
 /// Exponential backoff.
 #[derive(Debug, Default)]
-pub(crate) struct Retry {
+pub(crate) struct RetryState {
     attempts: u32,
     next: Mono,
 }
 
-impl Retry {
+impl RetryState {
     pub fn not_before(next: Mono) -> Self {
         Self { attempts: 0, next }
     }
 
-    /// Whether an attempt is due. If so, it counts as made.
-    pub fn attempt(&mut self, now: Mono, backoff: Backoff) -> bool {
+    /// Returns whether an attempt is due. If so, records the attempt and schedules the next.
+    pub fn try_attempt(&mut self, now: Mono, backoff: Backoff) -> bool {
         let is_due = now >= self.next;
         if is_due {
-            self.next = now + backoff.after(self.attempts);
+            self.next = now + backoff.delay(self.attempts);
             self.attempts = self.attempts.saturating_add(1);
         }
         is_due
@@ -156,24 +158,24 @@ impl Peer {
             published: Vec::new(),
             learned: Vec::new(),
             tunnel: None,
-            tunnel_retry: Retry::default(),
-            redial: Retry::default(),
-            sought_until: Mono(0),
+            tunnel_retry: RetryState::default(),
+            redial: RetryState::default(),
+            search_until: Mono(0),
             rejoin_until: Mono(0),
-            hint: None,
-            refused: None,
+            relay_hint: None,
+            probe_only_response: None,
             probed_peers: 0,
             round: None,
             rounds: 0,
             last_round: None,
             next_round: None,
             probes: Vec::new(),
-            wake: None,
+            wake_at: None,
         }
     }
 
-    /// Remembers an address. Returns whether it is new.
-    pub fn learn(&mut self, address: SocketAddr) -> bool {
+    /// Records an address of the peer. Returns whether it is new.
+    pub fn add_address(&mut self, address: SocketAddr) -> bool {
         if is_tunnel(address) {
             return self.tunnel.replace(address) != Some(address);
         }
@@ -184,9 +186,9 @@ impl Peer {
         is_new
     }
 
-    /// Every UDP address at which the peer may be.
+    /// Returns all known UDP addresses of the peer.
     pub fn addresses(&self) -> Vec<SocketAddr> {
-        let home = self.link.as_ref().map(|link| link.home).filter(|home| !is_stand_in(*home));
+        let home = self.link.as_ref().map(|link| link.home).filter(|home| !is_placeholder(*home));
         let mut all = Vec::new();
         for address in self.published.iter().chain(&home).chain(&self.learned) {
             if !all.contains(address) {
@@ -198,8 +200,10 @@ impl Peer {
 
     pub fn next_timeout(&self) -> Option<Mono> {
         match &self.round {
-            Some(round) => Some(round.next_volley),
-            None => self.next_round.into_iter().chain(self.link.as_ref().and_then(|l| l.silent_at)).min(),
+            Some(round) => Some(round.next_burst),
+            None => {
+                self.next_round.into_iter().chain(self.link.as_ref().and_then(|l| l.silence_deadline)).min()
+            }
         }
     }
 }
@@ -209,7 +213,8 @@ impl Link {
         !self.sessions.is_empty()
     }
 
-    /// The address to which frames for this peer go, if it is a neighbour: linked without a relay.
+    /// Returns the address to which frames for this peer are sent, if the peer is a neighbour (linked without
+    /// a relay).
     pub fn neighbour_address(&self) -> Option<SocketAddr> {
         match self.path {
             Path::Direct(address) if self.has_session() && self.health != Health::Lost => Some(address),
@@ -219,17 +224,17 @@ impl Link {
 
     /// Counts sent packets. Returns whether that started the silence timer.
     pub fn count_sent(&mut self, now: Mono, packets: usize) -> bool {
-        self.unanswered = self.unanswered.saturating_add(packets);
-        let starts = self.unanswered >= UNANSWERED_PACKETS
-            && self.silent_at.is_none()
+        self.unanswered_packets = self.unanswered_packets.saturating_add(packets);
+        let starts = self.unanswered_packets >= UNANSWERED_PACKETS
+            && self.silence_deadline.is_none()
             && self.health == Health::Working;
         if starts {
-            self.silent_at = Some(now + SILENCE_MIN.max(self.rtt.saturating_mul(2)));
+            self.silence_deadline = Some(now + SILENCE_TIMEOUT_MIN.max(self.rtt.saturating_mul(2)));
         }
         starts
     }
 
-    pub fn clear_silence(&mut self) {
-        (self.unanswered, self.silent_at) = (0, None);
+    pub fn reset_silence_timer(&mut self) {
+        (self.unanswered_packets, self.silence_deadline) = (0, None);
     }
 }

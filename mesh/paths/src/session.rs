@@ -1,59 +1,67 @@
 //! Authentication of frames between two linked nodes.
 
-use crate::frame::{COUNTER_AT, HEADER_BYTES, Header, MAC_BYTES};
+use crate::frame::{COUNTER_OFFSET, HEADER_BYTES, Header, MAC_BYTES};
 use orbweave_model::NodeId;
 
-/// Words of the replay window. A frame may be overtaken by up to 64 × (`WORDS` − 1) others.
-const WORDS: u64 = 16;
+/// Size of the replay window in 64-bit words. A frame may be overtaken by up to 64 × (`REPLAY_WINDOW_WORDS` −
+/// 1) others.
+const REPLAY_WINDOW_WORDS: u64 = 16;
 
-/// Keys and counters derived from one QUIC connection.
+/// The frame keys and counters derived from one QUIC connection.
 pub(crate) struct Session {
     send_key: [u8; 32],
     receive_key: [u8; 32],
-    sent: u64,
-    highest: u64,
-    /// A ring with one bit for each recent counter.
-    seen: [u64; WORDS as usize],
+    send_counter: u64,
+    highest_received: u64,
+    /// The replay window: a ring with one bit for each recent counter value.
+    seen: [u64; REPLAY_WINDOW_WORDS as usize],
 }
 
 impl Session {
     pub fn new(secret: &[u8; 32], me: NodeId, peer: NodeId) -> Self {
         let key = |sender: NodeId| *blake3::keyed_hash(secret, sender.as_bytes()).as_bytes();
-        Self { send_key: key(me), receive_key: key(peer), sent: 0, highest: 0, seen: [0; WORDS as usize] }
+        Self {
+            send_key: key(me),
+            receive_key: key(peer),
+            send_counter: 0,
+            highest_received: 0,
+            seen: [0; REPLAY_WINDOW_WORDS as usize],
+        }
     }
 
-    /// Appends a frame to `out`.
+    /// Appends an authenticated frame to `out`.
     pub fn seal(&mut self, header: &Header, payload: &[u8], out: &mut Vec<u8>) {
         let start = out.len();
-        self.sent += 1;
+        self.send_counter += 1;
         header.write(out);
-        out.extend_from_slice(&(self.sent as u32).to_be_bytes());
+        out.extend_from_slice(&(self.send_counter as u32).to_be_bytes());
         out.extend_from_slice(payload);
-        let mac = mac(&self.send_key, &out[start..], self.sent);
+        let mac = mac(&self.send_key, &out[start..], self.send_counter);
         out.extend_from_slice(&mac);
     }
 
-    /// Whether the peer sealed this frame, and it was not accepted before.
+    /// Verifies a frame and records it as seen. Returns whether the peer sealed it and it is not a replay.
     pub fn accept(&mut self, frame: &[u8]) -> bool {
         let Some((body, given)) = frame.split_last_chunk::<MAC_BYTES>() else { return false };
-        let Some(&[a, b, c, d]) = body.get(COUNTER_AT..HEADER_BYTES) else { return false };
-        let distance = u32::from_be_bytes([a, b, c, d]).wrapping_sub(self.highest as u32).cast_signed();
-        let Some(counter) = self.highest.checked_add_signed(distance.into()) else { return false };
+        let Some(&[a, b, c, d]) = body.get(COUNTER_OFFSET..HEADER_BYTES) else { return false };
+        let distance =
+            u32::from_be_bytes([a, b, c, d]).wrapping_sub(self.highest_received as u32).cast_signed();
+        let Some(counter) = self.highest_received.checked_add_signed(distance.into()) else { return false };
         let expected = mac(&self.receive_key, body, counter);
         let difference = expected.iter().zip(given).fold(0, |sum, (a, b)| sum | (a ^ b));
-        std::hint::black_box(difference) == 0 && self.mark(counter)
+        std::hint::black_box(difference) == 0 && self.mark_seen(counter)
     }
 
-    fn mark(&mut self, counter: u64) -> bool {
-        let (word, newest) = (counter / 64, self.highest / 64);
-        if word + WORDS <= newest {
+    fn mark_seen(&mut self, counter: u64) -> bool {
+        let (word, newest) = (counter / 64, self.highest_received / 64);
+        if word + REPLAY_WINDOW_WORDS <= newest {
             return false;
         }
-        for fresh in newest + 1..=word.min(newest + WORDS) {
-            self.seen[(fresh % WORDS) as usize] = 0;
+        for fresh in newest + 1..=word.min(newest + REPLAY_WINDOW_WORDS) {
+            self.seen[(fresh % REPLAY_WINDOW_WORDS) as usize] = 0;
         }
-        self.highest = self.highest.max(counter);
-        let (slot, bit) = (&mut self.seen[(word % WORDS) as usize], 1 << (counter % 64));
+        self.highest_received = self.highest_received.max(counter);
+        let (slot, bit) = (&mut self.seen[(word % REPLAY_WINDOW_WORDS) as usize], 1 << (counter % 64));
         let is_new = *slot & bit == 0;
         *slot |= bit;
         is_new
@@ -77,7 +85,7 @@ mod tests {
 
     fn frame(session: &mut Session) -> Vec<u8> {
         let (source, destination) = (ShortId(1), ShortId(2));
-        let header = Header { kind: Kind::Diverted, hops: 0, is_refused: false, source, destination };
+        let header = Header { kind: Kind::Diverted, hops: 0, is_probe_only: false, source, destination };
         let mut out = Vec::new();
         session.seal(&header, b"packet", &mut out);
         out
@@ -96,18 +104,21 @@ mod tests {
     fn a_frame_older_than_the_window_is_rejected() {
         let (mut a, mut b) = pair();
         let old = frame(&mut a);
-        a.sent += 64 * WORDS;
+        a.send_counter += 64 * REPLAY_WINDOW_WORDS;
         assert!(b.accept(&frame(&mut a)));
         assert!(!b.accept(&old));
     }
 
     #[test]
-    fn the_counter_outgrows_its_four_bytes() {
+    fn the_counter_continues_past_32_bits() {
         let (mut a, mut b) = pair();
         let first = frame(&mut a);
-        (a.sent, b.highest) = (u64::from(u32::MAX) - 2, u64::from(u32::MAX) - 2);
+        (a.send_counter, b.highest_received) = (u64::from(u32::MAX) - 2, u64::from(u32::MAX) - 2);
         assert!((0..3).all(|_| b.accept(&frame(&mut a))));
-        assert!(!b.accept(&first), "its low bits are the next counter's");
+        assert!(
+            !b.accept(&first),
+            "an old frame is rejected although its low counter bits match the next counter"
+        );
         assert!(b.accept(&frame(&mut a)));
     }
 }

@@ -1,11 +1,11 @@
-//! What a reconciliation costs: round trips, bytes and time, at 10,000 and 1,000,000
-//! records, equal and after a partition with 1,000 changes on each side.
+//! Measures the round trips, bytes and time of a reconciliation at 10,000 and 1,000,000 records, both for
+//! equal stores and after a partition with 1,000 changes on each side.
 //!
 //! ```sh
 //! cargo bench -p orbweave-state --bench reconcile
 //! ```
 
-#![allow(clippy::disallowed_methods, reason = "a measurement looks at the clock")]
+#![allow(clippy::disallowed_methods, reason = "a benchmark reads the real clock")]
 
 use orbweave_model::{Hlc, MeshId, PublicKey, Signature, Wall};
 use orbweave_state::record::{Opener, Record, RecordKind};
@@ -16,24 +16,24 @@ use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 const MESH: MeshId = MeshId([7; 32]);
-const BEGIN: u64 = 1_800_000_000_000;
-/// Over which the records were said.
+const START_MS: u64 = 1_800_000_000_000;
+/// Time span over which the records' timestamps are spread.
 const SPAN_MS: u64 = 14 * 24 * 3600 * 1000;
-const NOW: Wall = Wall(BEGIN + 2 * SPAN_MS);
-/// A body of about the size of a small claim.
-const BODY: usize = 100;
+const NOW: Wall = Wall(START_MS + 2 * SPAN_MS);
+/// Size of a record body, about that of a small claim.
+const BODY_BYTES: usize = 100;
 const CHANGES: u64 = 1_000;
 
-/// Signatures are not what is measured.
-struct Believe;
+/// A signature check that accepts everything, so that verification is not measured.
+struct AcceptAllSignatures;
 
-impl SignatureCheck for Believe {
+impl SignatureCheck for AcceptAllSignatures {
     fn check(&self, _: &PublicKey, _: Domain, _: &[u8], _: &Signature) -> bool {
         true
     }
 }
 
-impl Opener for Believe {}
+impl Opener for AcceptAllSignatures {}
 
 #[derive(Clone)]
 struct Side {
@@ -46,9 +46,9 @@ struct Side {
 struct Cost {
     turns: usize,
     bytes: [usize; 2],
-    bodies: usize,
-    ranges: bool,
-    /// Time spent comparing, the merging of records aside.
+    record_bytes: usize,
+    used_ranges: bool,
+    /// Time spent comparing the stores, excluding the merging of records.
     time: Duration,
 }
 
@@ -75,7 +75,7 @@ fn main() {
         let mut right =
             Side { id: keys[1].node_id(), store: Store::with_bounds(2, bounds), cursors: Cursors::default() };
         for n in 0..count {
-            let record = said(&keys, n, BEGIN + n * SPAN_MS / count, 0);
+            let record = make_record(&keys, n, START_MS + n * SPAN_MS / count, 0);
             left.store.merge(record.clone());
             right.store.merge(record);
         }
@@ -98,10 +98,10 @@ fn main() {
                         count + change * 2 + parity
                     };
                     let wall = match kind {
-                        3 => BEGIN + (change * 2 + parity) * SPAN_MS / (2 * CHANGES) + 1,
-                        _ => BEGIN + SPAN_MS + change * 60_000 + parity,
+                        3 => START_MS + (change * 2 + parity) * SPAN_MS / (2 * CHANGES) + 1,
+                        _ => START_MS + SPAN_MS + change * 60_000 + parity,
                     };
-                    side.store.merge(said(&keys, n, wall, 1));
+                    side.store.merge(make_record(&keys, n, wall, 1));
                 }
             }
             let (mut c, mut d) = (a.clone(), b.clone());
@@ -112,12 +112,13 @@ fn main() {
     }
 }
 
-/// What the author of record `n` says at this time.
-fn said(keys: &[SecretKey], n: u64, wall: u64, count: u32) -> Record {
+/// Creates record `n` with the HLC timestamp (`wall`, `count`).
+fn make_record(keys: &[SecretKey], n: u64, wall: u64, count: u32) -> Record {
     let hlc = Hlc { wall: Wall(wall), count };
     let key = &keys[n as usize % keys.len()];
-    let bytes = Record::sign(key, MESH, RecordKind::WORKLOAD, &format!("w{n}"), hlc, vec![n as u8; BODY]);
-    Record::open(&bytes, MESH, &Believe).expect("a record of ours")
+    let bytes =
+        Record::sign(key, MESH, RecordKind::WORKLOAD, &format!("w{n}"), hlc, vec![n as u8; BODY_BYTES]);
+    Record::open(&bytes, MESH, &AcceptAllSignatures).expect("the record is valid")
 }
 
 fn report(count: u64, difference: &str, between: &str, a: &mut Side, b: &mut Side) {
@@ -129,10 +130,14 @@ fn report(count: u64, difference: &str, between: &str, a: &mut Side, b: &mut Sid
         cost.turns as f64 / 2.0,
         cost.bytes[0],
         cost.bytes[1],
-        cost.bodies,
-        bytes - cost.bodies,
-        if cost.bodies == 0 { "".to_owned() } else { format!("{:.2}", bytes as f64 / cost.bodies as f64) },
-        if cost.ranges { "yes" } else { "no" },
+        cost.record_bytes,
+        bytes - cost.record_bytes,
+        if cost.record_bytes == 0 {
+            "".to_owned()
+        } else {
+            format!("{:.2}", bytes as f64 / cost.record_bytes as f64)
+        },
+        if cost.used_ranges { "yes" } else { "no" },
         cost.time.as_secs_f64() * 1e3,
     );
 }
@@ -144,36 +149,36 @@ fn reconcile(a: &mut Side, b: &mut Side) -> Cost {
         salt: 5,
         ..Opening::default()
     };
-    let begin = Instant::now();
-    let (mut first, hello) = Session::initiate(&a.store, NOW, opening(a, b)).expect("a store of ours");
-    cost.time += begin.elapsed();
+    let started = Instant::now();
+    let (mut first, hello) = Session::initiate(&a.store, NOW, opening(a, b)).expect("the store is valid");
+    cost.time += started.elapsed();
     let mut second = Session::respond(opening(b, a));
-    let mut on_the_way = VecDeque::from([(true, hello)]);
+    let mut in_flight = VecDeque::from([(true, hello)]);
     let mut direction = None;
-    while let Some((to_second, frame)) = on_the_way.pop_front() {
+    while let Some((to_second, frame)) = in_flight.pop_front() {
         cost.bytes[usize::from(!to_second)] += frame.len();
         if direction != Some(to_second) {
             (direction, cost.turns) = (Some(to_second), cost.turns + 1);
         }
         let (session, side, peer) =
             if to_second { (&mut second, &mut *b, a.id) } else { (&mut first, &mut *a, b.id) };
-        let begin = Instant::now();
-        let mut step = session.handle(&side.store, NOW, &frame).expect("a frame of ours");
-        cost.time += begin.elapsed();
+        let started = Instant::now();
+        let mut step = session.handle(&side.store, NOW, &frame).expect("the frame is valid");
+        cost.time += started.elapsed();
         for bytes in std::mem::take(&mut step.received) {
-            cost.bodies += bytes.len();
-            side.store.merge(Record::open(&bytes, MESH, &Believe).expect("a record of ours"));
+            cost.record_bytes += bytes.len();
+            side.store.merge(Record::open(&bytes, MESH, &AcceptAllSignatures).expect("the record is valid"));
         }
         if step.answer_due {
-            let begin = Instant::now();
-            step = session.answer(&side.store).expect("a turn of ours");
-            cost.time += begin.elapsed();
+            let started = Instant::now();
+            step = session.answer(&side.store).expect("the turn is valid");
+            cost.time += started.elapsed();
         }
-        cost.ranges |= step.ranges;
+        cost.used_ranges |= step.ranges;
         if let Some(mark) = step.seen {
             side.cursors.advance(peer, mark);
         }
-        on_the_way.extend(step.send.into_iter().map(|frame| (!to_second, frame)));
+        in_flight.extend(step.send.into_iter().map(|frame| (!to_second, frame)));
     }
     cost
 }

@@ -1,10 +1,10 @@
-//! The shared state of the mesh, sans-IO: signed records, their store,
-//! reconciliation between two nodes, and membership.
+//! The replicated state of the mesh, sans-IO: signed records, the record store, reconciliation between two
+//! nodes, and membership.
 //!
-//! A record's identity is (kind, key, author) and only its author supersedes it,
-//! by a higher HLC; so a merge is commutative, associative and idempotent, and
-//! never erases what another node said. What *holds* is a view over records,
-//! computed elsewhere.
+//! A record is identified by (kind, key, author), and only its author can supersede it, with a higher hybrid
+//! logical clock (HLC) timestamp. Merging is therefore commutative, associative and idempotent, and never
+//! erases another author's record. The effective state is a view over the records, computed outside this
+//! crate.
 //!
 //! ```
 //! use orbweave_model::{Hlc, MeshId, Wall};

@@ -1,8 +1,8 @@
-//! One signed statement of one author.
+//! Records: statements signed by a single author.
 //!
-//! On the wire a record is the exact envelope `[payload, signature]`. The payload
-//! is an open map: what a newer version adds is kept, forwarded and verified,
-//! because the received bytes are what is stored and hashed, never a re-encoding.
+//! On the wire, a record is exactly the envelope `[payload, signature]`. The payload is an extensible map.
+//! Fields added by a newer version are preserved, forwarded and verified, because the received bytes are
+//! stored and hashed without re-encoding.
 
 use minicbor::{Decode, Encode};
 use orbweave_model::plant::{self, Plant};
@@ -13,54 +13,59 @@ use std::any::Any;
 use std::fmt;
 use std::sync::{Arc, OnceLock};
 
-/// The longest key of a record, in bytes.
+/// Maximum length of a record's key, in bytes.
 pub const KEY_BYTES_MAX: usize = 128;
 
-/// What a record is about. Kinds of a newer version are carried, not understood.
+/// The type of a record. Kinds from a newer version are replicated without being interpreted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 #[cbor(transparent)]
 pub struct RecordKind(#[n(0)] pub u8);
 
 impl RecordKind {
-    /// A node: addresses, labels, capacity, certificate. By the node; expires.
+    /// A node's addresses, labels, capacity and certificate. Signed by the node; expires.
     pub const NODE: Self = Self(1);
-    /// A zone as one of its gateways sees it. By the gateway; expires.
+    /// A zone's summary, as seen by one of its gateways. Signed by the gateway; expires.
     pub const SUMMARY: Self = Self(2);
-    /// Desired state of a workload. By a principal that may operate; kept.
+    /// The desired state of a workload. Signed by an operator key; never expires.
     pub const WORKLOAD: Self = Self(3);
-    /// The slots of one workload that a zone holds. By a gateway of it; lives with its summary.
+    /// A zone assignment: the slots of one workload that a zone holds. Signed by a gateway of the zone;
+    /// expires with that gateway's summary.
     pub const ALLOTMENT: Self = Self(4);
-    /// The slots of one workload that a node holds. By the holder; lives with its node record.
+    /// The slots of one workload that a node holds. Signed by the holder; expires with its node record.
     pub const CLAIM: Self = Self(5);
-    /// A delegation or revocation, signed by the roots. Kept.
+    /// A delegation or revocation, signed by the root keys. Never expires.
     pub const TRUST: Self = Self(6);
-    /// A renewed certificate of the node that the key names. By an admission key; kept.
+    /// A renewed certificate of the node named by the record's key. Signed by an admission key; never
+    /// expires.
     pub const CERTIFICATE: Self = Self(7);
-    /// Whether the node that the key names is a place for work. By a principal that may
-    /// operate; kept.
+    /// Whether the node named by the record's key accepts work. Signed by an operator key; never expires.
     pub const CORDON: Self = Self(8);
-    /// What the workloads of the namespace that the key names may have in all. By an
-    /// admission key; kept.
+    /// The total resource limits of the namespace named by the record's key. Signed by an admission key;
+    /// never expires.
     pub const QUOTA: Self = Self(9);
-    /// To whom a voter lent the slots of an exclusive workload. By the voter; lives with its
-    /// node record.
+    /// The leases that a voter has granted on the slots of an exclusive workload. Signed by the voter;
+    /// expires with its node record.
     pub const VOTE: Self = Self(10);
-    /// A job's ticket, by a principal that may operate. It wears a record's envelope, and is
-    /// none: only its stewards and workers have it.
+    /// A job ticket, signed by an operator key. It uses the record envelope but is not replicated as a
+    /// record: only the job's coordinators and workers have it.
     pub const JOB: Self = Self(11);
-    /// A worker's receipt for a lot of the job that the key names. No record either.
+    /// A worker's receipt for a batch of the job named by the record's key. It uses the record envelope but
+    /// is not replicated as a record.
     pub const RECEIPT: Self = Self(12);
-    /// Which value the secret has that the key names, by its hash. By a principal that may operate; kept.
+    /// The hash of the current value of the secret named by the record's key. Signed by an operator key;
+    /// never expires.
     pub const SECRET: Self = Self(13);
-    /// A node's part in choosing the voters of the workload that the key names. By the node; kept.
+    /// A node's part in choosing the voters of the workload named by the record's key. Signed by the node;
+    /// never expires.
     #[doc(hidden)]
     pub const ROSTER: Self = Self(14);
-    /// A request for particular voters of the workload that the key names. By a principal that may operate; kept.
+    /// A request for particular voters of the workload named by the record's key. Signed by an operator key;
+    /// never expires.
     #[doc(hidden)]
     pub const VOTER_ORDER: Self = Self(15);
 
-    /// How far records of this kind travel. What only a newer version understands stays in
-    /// its zone, where its author has a node record.
+    /// Returns how far records of this kind are replicated. Unknown kinds stay within the zone, where their
+    /// author has a node record.
     pub const fn scope(self) -> Scope {
         match self {
             Self::SUMMARY
@@ -78,31 +83,31 @@ impl RecordKind {
     }
 }
 
-/// How far records travel, and what two nodes compare: those of one zone all that they
-/// hold, those of two zones what is for the whole mesh.
+/// The replication scope of a record or a reconciliation. Nodes in the same zone compare all their records;
+/// nodes in different zones compare only mesh-wide records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Encode, Decode)]
 #[cbor(index_only)]
 pub enum Scope {
-    /// Within a zone.
+    /// Replicated within one zone.
     #[n(0)]
     #[default]
     Zone,
-    /// Everywhere.
+    /// Replicated throughout the mesh.
     #[n(1)]
     Mesh,
 }
 
-/// Identity of a record: only a record of the same identity supersedes it.
+/// The identity of a record. Only a record with the same identity can supersede it.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 #[cbor(array)]
 pub struct RecordId {
-    /// What it is about.
+    /// The type of the record.
     #[n(0)]
     pub kind: RecordKind,
-    /// Which of that kind.
+    /// The name of the record's subject, such as a workload or a node.
     #[n(1)]
     pub key: String,
-    /// Who says so.
+    /// The key that signed the record.
     #[n(2)]
     pub author: PublicKey,
 }
@@ -131,49 +136,48 @@ struct Envelope<'a> {
     signature: Signature,
 }
 
-/// Why bytes are no record of this mesh. Nothing was changed.
+/// The reason why bytes are not a valid record of this mesh. No state was changed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RecordError {
-    /// Not understood.
+    /// The record could not be decoded.
     #[error(transparent)]
     Wire(#[from] WireError),
     /// The key is empty or longer than [`KEY_BYTES_MAX`].
-    #[error("a record's key must have 1 to {KEY_BYTES_MAX} bytes, this one has {0}")]
+    #[error("a record's key must be 1 to {KEY_BYTES_MAX} bytes long, but has {0}")]
     Key(usize),
-    /// The signature is not the author's over these bytes in this mesh.
-    #[error("the record's signature is not its author's ({author})", author = .0.short())]
+    /// The signature is not valid for this author, payload and mesh.
+    #[error("the record's signature does not match its author ({author})", author = .0.short())]
     Signature(PublicKey),
 }
 
-/// Checks the signatures of records, and may remember the records that it found in
-/// order: where many nodes run in one process, as in a simulator, they share them. What
-/// a digest names is the same bytes, so that whoever remembers decides nothing.
+/// Verifies record signatures, and optionally caches verified records so that many nodes in one process, as
+/// in the simulator, can share them. The cache is keyed by digest, so it cannot change any result.
 pub trait Opener: SignatureCheck {
-    /// The record of this mesh with this digest, if it was opened before.
+    /// Returns the cached record with this mesh and digest, if any.
     fn opened(&self, _mesh: MeshId, _digest: &Hash) -> Option<Record> {
         None
     }
 
-    /// A record of this mesh was opened.
+    /// Offers a newly verified record to the cache.
     fn remember(&self, _mesh: MeshId, _record: &Record) {}
 }
 
-/// Remembers nothing: a node holds each record once anyway.
+/// Caches nothing, since a node stores each record only once.
 impl Opener for Strict {}
 
-/// A record whose signature was verified. Cloning shares it, with what was read of it.
+/// A record whose signature has been verified. Clones share the bytes and the cached decoded body.
 #[derive(Clone)]
-pub struct Record(Arc<Opened>);
+pub struct Record(Arc<VerifiedRecord>);
 
-struct Opened {
+struct VerifiedRecord {
     id: RecordId,
     hlc: Hlc,
     digest: Hash,
     bytes: Arc<[u8]>,
     body: std::ops::Range<usize>,
-    identity: OnceLock<u64>,
-    /// What a reader made of the body.
-    read: OnceLock<Arc<dyn Any + Send + Sync>>,
+    identity_hash: OnceLock<u64>,
+    /// The decoded body, cached by `Record::read`.
+    decoded_body: OnceLock<Arc<dyn Any + Send + Sync>>,
 }
 
 impl Record {
@@ -187,31 +191,31 @@ impl Record {
         body: Vec<u8>,
     ) -> Vec<u8> {
         let payload = wire::encode(&Payload { kind, key, author: author.public(), hlc, body: &body });
-        let signature = author.sign(Domain::Record, &in_mesh(mesh, &payload));
+        let signature = author.sign(Domain::Record, &signing_input(mesh, &payload));
         wire::encode(&Envelope { payload: &payload, signature })
     }
 
-    /// Reads and verifies an envelope.
+    /// Decodes an envelope and verifies its signature.
     pub fn open(bytes: &[u8], mesh: MeshId, opener: &(impl Opener + ?Sized)) -> Result<Self, RecordError> {
         let digest = Hash::of(bytes);
         match opener.opened(mesh, &digest) {
             Some(record) => Ok(record),
-            None => Sealed::read(bytes, digest)?.open(mesh, opener),
+            None => UnverifiedRecord::decode(bytes, digest)?.verify(mesh, opener),
         }
     }
 
-    /// The body of an envelope that was opened before.
+    /// Returns the body of a previously verified envelope, without verifying it again.
     pub fn peek(bytes: &[u8]) -> Result<&[u8], RecordError> {
-        Ok(&bytes[Sealed::read(bytes, Hash([0; 32]))?.body])
+        Ok(&bytes[UnverifiedRecord::decode(bytes, Hash([0; 32]))?.body])
     }
 
-    /// What an envelope says that it is about. Nothing is verified.
+    /// Returns the record kind of an envelope, without verifying it.
     pub fn peek_kind(bytes: &[u8]) -> Option<RecordKind> {
-        Sealed::read(bytes, Hash([0; 32])).ok().map(|sealed| sealed.id.kind)
+        UnverifiedRecord::decode(bytes, Hash([0; 32])).ok().map(|sealed| sealed.id.kind)
     }
 
-    /// The same for a record that is wanted. `wanted` sees its identity and its digest
-    /// before its signature is verified.
+    /// Like [`open`](Self::open), but returns `None` if `wanted` rejects the record. `wanted` receives the
+    /// identity and digest before the signature is verified.
     pub fn open_if(
         bytes: &[u8],
         mesh: MeshId,
@@ -222,77 +226,76 @@ impl Record {
         if let Some(record) = opener.opened(mesh, &digest) {
             return Ok(wanted(record.id(), &digest).then_some(record));
         }
-        let sealed = Sealed::read(bytes, digest)?;
-        if wanted(&sealed.id, &digest) { sealed.open(mesh, opener).map(Some) } else { Ok(None) }
+        let unverified = UnverifiedRecord::decode(bytes, digest)?;
+        if wanted(&unverified.id, &digest) { unverified.verify(mesh, opener).map(Some) } else { Ok(None) }
     }
 
-    /// Kind, key and author.
+    /// Returns the record's identity: its kind, key and author.
     pub fn id(&self) -> &RecordId {
         &self.0.id
     }
 
-    /// When its author said so, by the author's clock.
+    /// Returns the record's timestamp, from its author's clock.
     pub fn hlc(&self) -> Hlc {
         self.0.hlc
     }
 
-    /// BLAKE3 of the envelope.
+    /// Returns the BLAKE3 hash of the envelope.
     pub fn digest(&self) -> Hash {
         self.0.digest
     }
 
-    /// The envelope as received.
+    /// Returns the envelope as received.
     pub fn bytes(&self) -> &Arc<[u8]> {
         &self.0.bytes
     }
 
-    /// The statement itself.
+    /// Returns the record's body.
     pub fn body(&self) -> &[u8] {
         &self.0.bytes[self.0.body.clone()]
     }
 
-    /// What a reader makes of the body, which must depend on nothing else. It is read
-    /// once and then shared, unless two readers differ in what they make of it.
+    /// Decodes the body with `reader`, whose result must depend only on the body. The first result is cached
+    /// and shared; a reader that returns a different type is run on every call.
     pub fn read<T: Any + Send + Sync, E>(
         &self,
         reader: impl FnOnce(&[u8]) -> Result<T, E>,
     ) -> Result<Arc<T>, E> {
-        if let Some(read) = self.0.read.get()
-            && let Ok(read) = read.clone().downcast::<T>()
+        if let Some(decoded) = self.0.decoded_body.get()
+            && let Ok(decoded) = decoded.clone().downcast::<T>()
         {
-            return Ok(read);
+            return Ok(decoded);
         }
-        let read = Arc::new(reader(self.body())?);
-        // Whoever was first is remembered.
-        let _ = self.0.read.set(read.clone());
-        Ok(read)
+        let decoded = Arc::new(reader(self.body())?);
+        // The first result stays in the cache.
+        let _ = self.0.decoded_body.set(decoded.clone());
+        Ok(decoded)
     }
 
-    /// A number that stands for its identity: of two records with the same, one
-    /// supersedes the other.
-    pub(crate) fn identity(&self) -> u64 {
-        *self.0.identity.get_or_init(|| {
+    /// Returns a 64-bit hash of the record's identity. Of two records with the same identity, one supersedes
+    /// the other.
+    pub(crate) fn identity_hash(&self) -> u64 {
+        *self.0.identity_hash.get_or_init(|| {
             let hash = Hash::of(&wire::encode(self.id()));
             hash.0.first_chunk().map_or(0, |bytes| u64::from_le_bytes(*bytes))
         })
     }
 
-    /// Whether somebody else holds this very copy too.
+    /// Returns whether another clone of this record exists.
     pub fn is_shared(&self) -> bool {
         Arc::strong_count(&self.0) > 1
     }
 
-    /// Whether it takes the place of `other`, which has the same identity. The
-    /// digest decides between two that one author gave the same HLC, so that
-    /// every node decides alike.
+    /// Returns whether this record replaces `other`, which must have the same identity. The digest breaks
+    /// ties between equal HLC timestamps, so that all nodes reach the same result.
     pub fn supersedes(&self, other: &Record) -> bool {
         let newer = (self.hlc(), self.digest()) > (other.hlc(), other.digest());
         newer != plant::on(Plant::SmallerReadingWins)
     }
 }
 
-/// An envelope that was read, and whose signature was not verified yet.
-struct Sealed<'a> {
+/// A decoded envelope whose signature has not been verified yet.
+struct UnverifiedRecord<'a> {
     bytes: &'a [u8],
     envelope: Envelope<'a>,
     id: RecordId,
@@ -301,8 +304,8 @@ struct Sealed<'a> {
     body: std::ops::Range<usize>,
 }
 
-impl<'a> Sealed<'a> {
-    fn read(bytes: &'a [u8], digest: Hash) -> Result<Self, RecordError> {
+impl<'a> UnverifiedRecord<'a> {
+    fn decode(bytes: &'a [u8], digest: Hash) -> Result<Self, RecordError> {
         let envelope: Envelope = wire::decode_exact("a record", bytes, limit::RECORD_BYTES_MAX)?;
         let payload: Payload =
             wire::decode_open("a record's payload", envelope.payload, limit::RECORD_BYTES_MAX)?;
@@ -310,20 +313,28 @@ impl<'a> Sealed<'a> {
             return Err(RecordError::Key(payload.key.len()));
         }
         let id = RecordId { kind: payload.kind, key: payload.key.to_owned(), author: payload.author };
-        // The body is a slice of `bytes`: keep where it lies instead of a copy.
+        // The body is a slice of `bytes`, so store its range instead of a copy.
         let start = payload.body.as_ptr() as usize - bytes.as_ptr() as usize;
         let body = start..start + payload.body.len();
         Ok(Self { bytes, id, hlc: payload.hlc, digest, body, envelope })
     }
 
-    fn open(self, mesh: MeshId, opener: &(impl Opener + ?Sized)) -> Result<Record, RecordError> {
+    fn verify(self, mesh: MeshId, opener: &(impl Opener + ?Sized)) -> Result<Record, RecordError> {
         let Self { bytes, envelope, id, hlc, digest, body } = self;
-        let message = in_mesh(mesh, envelope.payload);
+        let message = signing_input(mesh, envelope.payload);
         if !opener.check(&id.author, Domain::Record, &message, &envelope.signature) {
             return Err(RecordError::Signature(id.author));
         }
         let (identity, read) = (OnceLock::new(), OnceLock::new());
-        let opened = Opened { id, hlc, digest, bytes: Arc::from(bytes), body, identity, read };
+        let opened = VerifiedRecord {
+            id,
+            hlc,
+            digest,
+            bytes: Arc::from(bytes),
+            body,
+            identity_hash: identity,
+            decoded_body: read,
+        };
         let record = Record(Arc::new(opened));
         opener.remember(mesh, &record);
         Ok(record)
@@ -336,7 +347,7 @@ impl fmt::Debug for Record {
     }
 }
 
-/// A signature holds in one mesh only.
-fn in_mesh(mesh: MeshId, payload: &[u8]) -> Vec<u8> {
+/// Prefixes the payload with the mesh ID, so that a signature is valid in only one mesh.
+fn signing_input(mesh: MeshId, payload: &[u8]) -> Vec<u8> {
     [mesh.as_bytes(), payload].concat()
 }

@@ -1,8 +1,8 @@
-//! The records that a node holds, in memory; the driver keeps their bytes on disk.
+//! The in-memory record store. The driver persists the records' bytes.
 //!
-//! Beside the records by identity the store keeps what reconciliation asks for, at
-//! each merge and removal: an index in order of (wall time, digest) that knows the
-//! fingerprint of any range, the order of arrival, and when what expires.
+//! Besides the records by identity, every merge and removal maintains the data that reconciliation needs: an
+//! index ordered by (wall time, digest) that yields the fingerprint of any range, the arrival order, and the
+//! expiry times.
 
 pub mod index;
 pub mod view;
@@ -18,40 +18,40 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use view::View;
 
-/// How long a node's record holds after its author's last refresh, where it says nothing else.
+/// Default TTL of a node record, measured from its author's last refresh.
 pub const NODE_RECORD_LIFE: Duration = Duration::from_secs(15 * 60);
-/// How long a zone's summary holds after its gateway's last word, and its allotments with it. Other
-/// zones forget a lost one after this, whatever a partition contract says.
+/// TTL of a zone summary and its zone assignments, measured from the gateway's last refresh. Other zones
+/// forget an unreachable zone after this time, regardless of any partition contract.
 pub const SUMMARY_LIFE: Duration = Duration::from_secs(45 * 60);
-/// The longest life that a node's record may ask for: one on scheduled links is dark for long.
+/// Maximum TTL that a node record may specify. Nodes on scheduled links can be unreachable for a long time.
 pub const NODE_RECORD_LIFE_MAX: Duration = Duration::from_secs(30 * 24 * 3_600);
 
-/// What became of a record.
+/// The outcome of merging a record.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Merge {
-    /// It holds now.
+    /// The record was stored.
     Applied {
-        /// Whether an older one of the same identity was there.
+        /// Whether it replaced an older record with the same identity.
         replaced: bool,
     },
-    /// That very record was there already.
+    /// An identical record was already stored.
     Known,
-    /// A newer one of the same identity is there.
+    /// A newer record with the same identity is stored.
     Stale,
-    /// Its author was evicted.
+    /// The record's author was evicted.
     Barred,
-    /// The store, or the author's share of it, is full.
+    /// The store is full, or the author has reached its limit.
     Full,
 }
 
-/// How much a store takes.
+/// Capacity limits of a store.
 #[derive(Debug, Clone, Copy)]
 pub struct Bounds {
-    /// Records in all.
+    /// Maximum total number of records.
     pub records: usize,
-    /// Records of one author.
+    /// Maximum number of records per author.
     pub records_per_author: usize,
-    /// Bytes of records of one author.
+    /// Maximum total size of one author's records, in bytes.
     pub bytes_per_author: usize,
 }
 
@@ -65,38 +65,38 @@ impl Default for Bounds {
     }
 }
 
-/// How far a store's arrivals went: of which store, and up to which number.
+/// A position in a store's arrival sequence, used as a reconciliation cursor.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 #[cbor(array)]
 pub struct Mark {
-    /// The store's number, another in each life.
+    /// The store's instance ID, which changes with each restart.
     #[n(0)]
     pub store: u64,
-    /// The last arrival.
+    /// Sequence number of the latest arrival.
     #[n(1)]
     pub upto: u64,
 }
 
-/// Records by identity.
+/// A set of records, keyed by identity.
 #[derive(Debug, Default, Clone)]
 pub struct Store {
-    /// A random number, another in each life: what a peer remembers of one life's
-    /// arrivals says nothing about the next one's.
-    number: u64,
+    /// Random ID that changes with each restart, so that a peer's cursor from an earlier run is not applied
+    /// to this run's arrivals.
+    instance_id: u64,
     bounds: Bounds,
     records: BTreeMap<ById, u64>,
-    by_author: BTreeMap<PublicKey, Share>,
+    by_author: BTreeMap<PublicKey, AuthorState>,
     barred: BTreeSet<PublicKey>,
     index: Index,
-    /// Of the records that travel beyond the zone.
-    mesh_wide: Index,
-    /// When what expires stops to hold, by its arrival.
-    expiring: BTreeSet<(Wall, u64)>,
+    /// Index of the records that are replicated beyond the zone.
+    mesh_index: Index,
+    /// Expiry time and arrival number of each record that expires.
+    expiry_queue: BTreeSet<(Wall, u64)>,
     arrivals: BTreeMap<u64, Record>,
-    arrived: u64,
+    last_arrival: u64,
 }
 
-/// A record that is found by its identity.
+/// A record that is ordered and looked up by its identity.
 #[derive(Debug, Clone)]
 struct ById(Record);
 
@@ -126,51 +126,51 @@ impl Ord for ById {
     }
 }
 
-/// What one author takes of the store.
+/// One author's usage of the store, and the expiry state of its records.
 #[derive(Debug, Default, Clone)]
-struct Share {
+struct AuthorState {
     records: usize,
     bytes: usize,
-    /// Its node record, and with it claims and kinds of a newer version.
-    as_node: Tie,
-    /// Its summary of a zone, and with it allotments.
-    as_gateway: Tie,
+    /// Claims and unknown kinds, which expire with the author's node record.
+    node_group: ExpiryGroup,
+    /// Zone assignments, which expire with the author's zone summary.
+    gateway_group: ExpiryGroup,
 }
 
-/// Records of an author that live for as long as another one of its own.
+/// Records that expire together with an anchor record of the same author.
 #[derive(Debug, Default, Clone)]
-struct Tie {
-    /// The wall time of that one, and how long it holds.
-    refreshed: Option<(Wall, Duration)>,
-    /// What lives with it, by its arrival, and the wall time of each. Each refresh visits all of
-    /// them, so an author can make its own node record expensive to take in.
+struct ExpiryGroup {
+    /// Wall time and TTL of the anchor record.
+    anchor_refresh: Option<(Wall, Duration)>,
+    /// Arrival number and wall time of each dependent record. Every refresh visits all of them, so an author
+    /// can make its own node record expensive to merge.
     dependents: Vec<(u64, Wall)>,
 }
 
-impl Tie {
-    fn end_of(&self, wall: Wall, alone: Duration) -> Wall {
-        let (refreshed, life) = self.refreshed.unwrap_or((wall, alone));
-        refreshed.max(wall) + life
+impl ExpiryGroup {
+    fn expiry_of(&self, wall: Wall, default_ttl: Duration) -> Wall {
+        let (refreshed, ttl) = self.anchor_refresh.unwrap_or((wall, default_ttl));
+        refreshed.max(wall) + ttl
     }
 }
 
-impl Share {
-    fn tie(&mut self, to: Anchor) -> &mut Tie {
-        match to {
-            Anchor::Node => &mut self.as_node,
-            Anchor::Gateway => &mut self.as_gateway,
+impl AuthorState {
+    fn expiry_group(&mut self, anchor: Anchor) -> &mut ExpiryGroup {
+        match anchor {
+            Anchor::Node => &mut self.node_group,
+            Anchor::Gateway => &mut self.gateway_group,
         }
     }
 
-    fn end_of(&self, wall: Wall, with: Anchor) -> Wall {
-        match with {
-            Anchor::Node => self.as_node.end_of(wall, NODE_RECORD_LIFE),
-            Anchor::Gateway => self.as_gateway.end_of(wall, SUMMARY_LIFE),
+    fn expiry_of(&self, wall: Wall, anchor: Anchor) -> Wall {
+        match anchor {
+            Anchor::Node => self.node_group.expiry_of(wall, NODE_RECORD_LIFE),
+            Anchor::Gateway => self.gateway_group.expiry_of(wall, SUMMARY_LIFE),
         }
     }
 }
 
-/// The record of an author that others of its own live with.
+/// The record whose refreshes keep other records of the same author from expiring.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Anchor {
     Node,
@@ -178,45 +178,49 @@ enum Anchor {
 }
 
 impl Store {
-    /// A store whose arrivals are told apart by this random number.
-    pub fn new(number: u64) -> Self {
-        Self { number, ..Self::default() }
+    /// Creates an empty store. `instance_id` is a random number that distinguishes its arrival sequence from
+    /// those of other stores.
+    pub fn new(instance_id: u64) -> Self {
+        Self { instance_id, ..Self::default() }
     }
 
-    /// The same with other bounds than a node's.
-    pub fn with_bounds(number: u64, bounds: Bounds) -> Self {
-        Self { number, bounds, ..Self::default() }
+    /// Like [`new`](Self::new), but with custom capacity limits.
+    pub fn with_bounds(instance_id: u64, bounds: Bounds) -> Self {
+        Self { instance_id, bounds, ..Self::default() }
     }
 
-    /// Takes a verified, authorised record in. Commutative, associative and idempotent.
+    /// Merges a verified and authorised record. Merging is commutative, associative and idempotent.
     pub fn merge(&mut self, record: Record) -> Merge {
         self.merge_before(Wall(u64::MAX), record)
     }
 
-    /// The same as seen at a time: a record that is held from beyond the `horizon` was dated by a
-    /// wrong clock, and yields to what its author says by a right one.
+    /// Like [`merge`](Self::merge), but treats a stored record dated after `horizon` as coming from a wrong
+    /// clock. A correctly dated record from the same author replaces it.
     pub fn merge_before(&mut self, horizon: Wall, record: Record) -> Merge {
         let author = record.id().author;
-        // What the roots said counts also where the one that wrapped it is revoked.
+        // Trust documents are signed by the roots, so they are valid even if the record's author is revoked.
         if self.barred.contains(&author) && record.id().kind != RecordKind::TRUST
-            || self.renews_barred(record.id())
+            || self.renews_barred_key(record.id())
         {
             return Merge::Barred;
         }
-        let held = self.get(record.id());
-        if held.is_some_and(|held| held.digest() == record.digest()) {
+        let existing = self.get(record.id());
+        if existing.is_some_and(|existing| existing.digest() == record.digest()) {
             return Merge::Known;
         }
-        let yields =
-            |held: &Record| record.supersedes(held) || is_corrected(held.hlc(), record.hlc(), horizon);
-        if held.is_some_and(|held| !yields(held)) {
+        let is_replaceable = |existing: &Record| {
+            record.supersedes(existing) || is_corrected(existing.hlc(), record.hlc(), horizon)
+        };
+        if existing.is_some_and(|existing| !is_replaceable(existing)) {
             return Merge::Stale;
         }
-        let replaced = held.is_some();
-        let gone = held.map_or(0, |held| held.bytes().len());
-        let (records, bytes) =
-            self.by_author.get(&author).map_or((0, 0), |share| (share.records, share.bytes));
-        let full = bytes - gone + record.bytes().len() > self.bounds.bytes_per_author
+        let replaced = existing.is_some();
+        let freed_bytes = existing.map_or(0, |existing| existing.bytes().len());
+        let (records, bytes) = self
+            .by_author
+            .get(&author)
+            .map_or((0, 0), |author_state| (author_state.records, author_state.bytes));
+        let full = bytes - freed_bytes + record.bytes().len() > self.bounds.bytes_per_author
             || (!replaced
                 && (records >= self.bounds.records_per_author || self.records.len() >= self.bounds.records));
         if full {
@@ -224,9 +228,9 @@ impl Store {
         }
         let id = record.id().clone();
         if plant::on(Plant::AnotherAuthorSupersedes) {
-            let older = self.rivals(id.kind, &id.key).filter(|rival| rival.hlc() < record.hlc());
-            for rival in older.map(|rival| rival.id().clone()).collect::<Vec<_>>() {
-                self.remove(&rival);
+            let older = self.rivals(id.kind, &id.key).filter(|other| other.hlc() < record.hlc());
+            for other in older.map(|other| other.id().clone()).collect::<Vec<_>>() {
+                self.remove(&other);
             }
         }
         self.remove(&id);
@@ -234,167 +238,169 @@ impl Store {
         Merge::Applied { replaced }
     }
 
-    /// Evicts every record of a key, and the renewals of its certificate, and bars it,
-    /// whichever arrived first.
-    /// Returns the identities that went.
+    /// Bans a key: removes its records and the renewals of its certificate, and rejects any that arrive
+    /// later. Returns the identities of the removed records.
     pub fn bar(&mut self, author: PublicKey) -> Vec<RecordId> {
         self.barred.insert(author);
-        let gone: Vec<RecordId> = self
+        let removed: Vec<RecordId> = self
             .iter()
             .map(Record::id)
-            .filter(|id| id.author == author && id.kind != RecordKind::TRUST || self.renews_barred(id))
+            .filter(|id| id.author == author && id.kind != RecordKind::TRUST || self.renews_barred_key(id))
             .cloned()
             .collect();
-        for id in &gone {
+        for id in &removed {
             self.remove(id);
         }
-        gone
+        removed
     }
 
-    /// Whether a record renews the certificate of a barred key. Whoever joins later
-    /// refuses it, so that stores would differ for ever if others kept it.
-    fn renews_barred(&self, id: &RecordId) -> bool {
+    /// Returns whether a record renews the certificate of a banned key. Nodes that join later reject such a
+    /// record, so stores would never converge if others kept it.
+    fn renews_barred_key(&self, id: &RecordId) -> bool {
         id.kind == RecordKind::CERTIFICATE && id.key.parse().is_ok_and(|key| self.barred.contains(&key))
     }
 
-    /// Whether records of this key are refused.
+    /// Returns whether records signed by this key are rejected.
     pub fn is_barred(&self, author: &PublicKey) -> bool {
         self.barred.contains(author)
     }
 
-    /// The record of this identity.
+    /// Returns the record with this identity.
     pub fn get(&self, id: &RecordId) -> Option<&Record> {
-        self.records.get_key_value(id).map(|(held, _)| &held.0)
+        self.records.get_key_value(id).map(|(existing, _)| &existing.0)
     }
 
-    /// Every record of a kind, in order of key and author.
+    /// Returns all records of a kind, ordered by key and author.
     pub fn of_kind(&self, kind: RecordKind) -> impl Iterator<Item = &Record> {
         self.records
-            .range::<RecordId, _>(first_of(kind, "")..)
-            .map(|(held, _)| &held.0)
+            .range::<RecordId, _>(lowest_id(kind, "")..)
+            .map(|(existing, _)| &existing.0)
             .take_while(move |record| record.id().kind == kind)
     }
 
-    /// The records of a kind and key, one an author.
+    /// Returns all records with this kind and key, at most one per author.
     pub fn rivals<'a>(&'a self, kind: RecordKind, key: &'a str) -> impl Iterator<Item = &'a Record> {
         self.records
-            .range::<RecordId, _>(first_of(kind, key)..)
-            .map(|(held, _)| &held.0)
+            .range::<RecordId, _>(lowest_id(kind, key)..)
+            .map(|(existing, _)| &existing.0)
             .take_while(move |record| record.id().kind == kind && record.id().key == key)
     }
 
-    /// Every record.
+    /// Returns an iterator over all records.
     pub fn iter(&self) -> impl Iterator<Item = &Record> {
-        self.records.keys().map(|held| &held.0)
+        self.records.keys().map(|existing| &existing.0)
     }
 
-    /// How many records there are.
+    /// Returns the number of records.
     pub fn len(&self) -> usize {
         self.records.len()
     }
 
-    /// Whether there is none.
+    /// Returns whether the store has no records.
     pub fn is_empty(&self) -> bool {
         self.records.is_empty()
     }
 
-    /// When a record that is held stops to hold: a node's by its refresh, a claim with
-    /// its holder's node record, what is to be kept never.
+    /// Returns when a stored record expires, or `None` if it never does. A node record expires relative to
+    /// its last refresh, and a claim expires with its holder's node record.
     pub fn expires(&self, record: &Record) -> Option<Wall> {
-        match life(record.id().kind) {
-            Life::Kept => None,
-            Life::Own(_) => Some(record.hlc().wall + own_life(record)),
-            Life::With(anchor) => {
-                let share = self.by_author.get(&record.id().author);
-                Some(share.unwrap_or(&Share::default()).end_of(record.hlc().wall, anchor))
+        match expiry_rule(record.id().kind) {
+            ExpiryRule::Never => None,
+            ExpiryRule::OwnTtl(_) => Some(record.hlc().wall + anchor_ttl(record)),
+            ExpiryRule::WithAnchor(anchor) => {
+                let author_state = self.by_author.get(&record.id().author);
+                Some(author_state.unwrap_or(&AuthorState::default()).expiry_of(record.hlc().wall, anchor))
             }
         }
     }
 
-    /// The records that hold at `cutoff`: what two nodes of one zone compare.
+    /// Returns the records that are unexpired at `cutoff`. Two nodes in the same zone compare this view.
     pub fn live(&self, cutoff: Wall) -> View<'_> {
         self.live_in(Scope::Zone, cutoff)
     }
 
-    /// Those of them that two nodes with this in common compare.
+    /// Returns the records that are unexpired at `cutoff` and that a reconciliation with this scope compares.
     pub fn live_in(&self, scope: Scope, cutoff: Wall) -> View<'_> {
         View::new(self, scope, cutoff)
     }
 
-    fn index_of(&self, scope: Scope) -> &Index {
+    fn index_for(&self, scope: Scope) -> &Index {
         match scope {
             Scope::Zone => &self.index,
-            Scope::Mesh => &self.mesh_wide,
+            Scope::Mesh => &self.mesh_index,
         }
     }
 
-    /// How far arrivals went: what a peer that has all of them remembers.
+    /// Returns the current position in the arrival sequence. A peer that has received all records stores it
+    /// as its cursor.
     pub fn mark(&self) -> Mark {
-        Mark { store: self.number, upto: self.arrived }
+        Mark { store: self.instance_id, upto: self.last_arrival }
     }
 
-    /// The record of this key, as reconciliation sees it.
+    /// Returns the index entry with this key.
     pub fn entry(&self, key: &Key) -> Option<&Entry> {
         self.index.at_or_after(key).filter(|entry| entry.key() == *key)
     }
 
-    /// The record of this wall time whose digest begins so.
+    /// Returns the entry with this wall time whose digest starts with `prefix`.
     pub fn find(&self, wall: Wall, prefix: &[u8]) -> Option<&Entry> {
         self.find_in(Scope::Zone, wall, prefix)
     }
 
-    /// The same among those that two nodes with this in common compare.
+    /// Like [`find`](Self::find), but searches only the records that a reconciliation with this scope
+    /// compares.
     pub fn find_in(&self, scope: Scope, wall: Wall, prefix: &[u8]) -> Option<&Entry> {
         let mut digest = [0; 32];
         for (to, from) in digest.iter_mut().zip(prefix) {
             *to = *from;
         }
-        let entry = self.index_of(scope).at_or_after(&Key { wall, digest: Hash(digest) })?;
+        let entry = self.index_for(scope).at_or_after(&Key { wall, digest: Hash(digest) })?;
         let key = entry.key();
         (key.wall == wall && key.digest.0.starts_with(prefix)).then_some(entry)
     }
 
-    /// Drops what expired before `cutoff`, and returns the records. Those of `me` stay:
-    /// a node that slept does not forget what it said itself. So do those that are spared, until
-    /// they are not.
+    /// Removes and returns the records that expired by `cutoff`. Records authored by `me` are kept, so that a
+    /// node that was suspended does not lose its own records. Records for which `spared` returns true are
+    /// also kept.
     pub fn expire(&mut self, cutoff: Wall, me: &PublicKey, spared: impl Fn(&Record) -> bool) -> Vec<Record> {
-        let gone = self.ended(cutoff).filter(|record| record.id().author != *me && !spared(record));
-        let gone: Vec<Record> = gone.cloned().collect();
-        for record in &gone {
+        let removed =
+            self.expired_records(cutoff).filter(|record| record.id().author != *me && !spared(record));
+        let removed: Vec<Record> = removed.cloned().collect();
+        for record in &removed {
             self.remove(record.id());
         }
-        gone
+        removed
     }
 
-    /// What expired before `cutoff` and is still there.
-    fn ended(&self, cutoff: Wall) -> impl Iterator<Item = &Record> {
-        let ended = self.expiring.range(..=(cutoff, u64::MAX));
-        ended.filter_map(|(_, arrival)| self.arrivals.get(arrival))
+    /// Returns the records that expired by `cutoff` but are still stored.
+    fn expired_records(&self, cutoff: Wall) -> impl Iterator<Item = &Record> {
+        let expired = self.expiry_queue.range(..=(cutoff, u64::MAX));
+        expired.filter_map(|(_, arrival)| self.arrivals.get(arrival))
     }
 
     fn insert(&mut self, record: Record) {
-        let key = key_of(&record);
-        self.arrived += 1;
-        let arrival = self.arrived;
+        let key = index_key(&record);
+        self.last_arrival += 1;
+        let arrival = self.last_arrival;
         self.arrivals.insert(arrival, record.clone());
         let entry = Entry::of(record.clone());
         if record.id().kind.scope() == Scope::Mesh {
-            self.mesh_wide.insert(entry.clone());
+            self.mesh_index.insert(entry.clone());
         }
         self.index.insert(entry);
-        let share = self.by_author.entry(record.id().author).or_default();
-        share.records += 1;
-        share.bytes += record.bytes().len();
-        match life(record.id().kind) {
-            Life::Kept => {}
-            Life::Own(anchor) => {
-                let life = own_life(&record);
-                self.expiring.insert((key.wall + life, arrival));
-                self.refresh(record.id(), anchor, Some((key.wall, life)));
+        let author_state = self.by_author.entry(record.id().author).or_default();
+        author_state.records += 1;
+        author_state.bytes += record.bytes().len();
+        match expiry_rule(record.id().kind) {
+            ExpiryRule::Never => {}
+            ExpiryRule::OwnTtl(anchor) => {
+                let ttl = anchor_ttl(&record);
+                self.expiry_queue.insert((key.wall + ttl, arrival));
+                self.update_dependent_expiry(record.id(), anchor, Some((key.wall, ttl)));
             }
-            Life::With(anchor) => {
-                share.tie(anchor).dependents.push((arrival, key.wall));
-                self.expiring.insert((share.end_of(key.wall, anchor), arrival));
+            ExpiryRule::WithAnchor(anchor) => {
+                author_state.expiry_group(anchor).dependents.push((arrival, key.wall));
+                self.expiry_queue.insert((author_state.expiry_of(key.wall, anchor), arrival));
             }
         }
         self.records.insert(ById(record), arrival);
@@ -402,71 +408,77 @@ impl Store {
 
     fn remove(&mut self, id: &RecordId) {
         let Some((ById(record), arrival)) = self.records.remove_entry(id) else { return };
-        let key = key_of(&record);
+        let key = index_key(&record);
         self.arrivals.remove(&arrival);
         self.index.remove(&key);
         if id.kind.scope() == Scope::Mesh {
-            self.mesh_wide.remove(&key);
+            self.mesh_index.remove(&key);
         }
-        let Some(share) = self.by_author.get_mut(&id.author) else { return };
-        share.records -= 1;
-        share.bytes -= record.bytes().len();
-        match life(id.kind) {
-            Life::Kept => {}
-            Life::Own(anchor) => {
-                self.expiring.remove(&(key.wall + own_life(&record), arrival));
-                self.refresh(id, anchor, None);
+        let Some(author_state) = self.by_author.get_mut(&id.author) else { return };
+        author_state.records -= 1;
+        author_state.bytes -= record.bytes().len();
+        match expiry_rule(id.kind) {
+            ExpiryRule::Never => {}
+            ExpiryRule::OwnTtl(anchor) => {
+                self.expiry_queue.remove(&(key.wall + anchor_ttl(&record), arrival));
+                self.update_dependent_expiry(id, anchor, None);
             }
-            Life::With(anchor) => {
-                let dependents = &mut share.tie(anchor).dependents;
+            ExpiryRule::WithAnchor(anchor) => {
+                let dependents = &mut author_state.expiry_group(anchor).dependents;
                 if let Ok(at) = dependents.binary_search(&(arrival, key.wall)) {
                     dependents.remove(at);
                 }
-                self.expiring.remove(&(share.end_of(key.wall, anchor), arrival));
+                self.expiry_queue.remove(&(author_state.expiry_of(key.wall, anchor), arrival));
             }
         }
-        if self.by_author.get(&id.author).is_some_and(|share| share.records == 0) {
+        if self.by_author.get(&id.author).is_some_and(|author_state| author_state.records == 0) {
             self.by_author.remove(&id.author);
         }
     }
 
-    /// What other records of an author live with came or went: they live longer or shorter.
-    fn refresh(&mut self, id: &RecordId, anchor: Anchor, refreshed: Option<(Wall, Duration)>) {
-        // Only the one that is about its author counts.
+    /// Recomputes the expiry times of an author's dependent records after their anchor record was inserted or
+    /// removed.
+    fn update_dependent_expiry(
+        &mut self,
+        id: &RecordId,
+        anchor: Anchor,
+        refreshed: Option<(Wall, Duration)>,
+    ) {
+        // Only the record that describes its own author is an anchor.
         if id.key != id.author.to_string() {
             return;
         }
-        let Some(share) = self.by_author.get_mut(&id.author) else { return };
-        let dependents = std::mem::take(&mut share.tie(anchor).dependents);
+        let Some(author_state) = self.by_author.get_mut(&id.author) else { return };
+        let dependents = std::mem::take(&mut author_state.expiry_group(anchor).dependents);
         for (arrival, wall) in &dependents {
-            self.expiring.remove(&(share.end_of(*wall, anchor), *arrival));
+            self.expiry_queue.remove(&(author_state.expiry_of(*wall, anchor), *arrival));
         }
-        share.tie(anchor).refreshed = refreshed;
+        author_state.expiry_group(anchor).anchor_refresh = refreshed;
         for (arrival, wall) in &dependents {
-            self.expiring.insert((share.end_of(*wall, anchor), *arrival));
+            self.expiry_queue.insert((author_state.expiry_of(*wall, anchor), *arrival));
         }
-        share.tie(anchor).dependents = dependents;
+        author_state.expiry_group(anchor).dependents = dependents;
     }
 }
 
-/// Whether a record of one reading was dated by a wrong clock, and one of another was not.
-pub fn is_corrected(held: Hlc, by: Hlc, horizon: Wall) -> bool {
-    held.wall > horizon && by.wall <= horizon
+/// Returns whether the timestamp `held` comes from a wrong clock (it is after `horizon`) while `by` does not.
+pub fn is_corrected(existing: Hlc, by: Hlc, horizon: Wall) -> bool {
+    existing.wall > horizon && by.wall <= horizon
 }
 
-/// By what a record's life is measured.
-enum Life {
-    Kept,
-    /// By its own age; others live with it.
-    Own(Anchor),
-    With(Anchor),
+/// The rule that determines when a record expires.
+enum ExpiryRule {
+    Never,
+    /// The record has its own TTL, and is the anchor for dependent records.
+    OwnTtl(Anchor),
+    WithAnchor(Anchor),
 }
 
-fn life(kind: RecordKind) -> Life {
+fn expiry_rule(kind: RecordKind) -> ExpiryRule {
     match kind {
-        RecordKind::NODE => Life::Own(Anchor::Node),
-        RecordKind::SUMMARY => Life::Own(Anchor::Gateway),
-        RecordKind::ALLOTMENT => Life::With(Anchor::Gateway),
+        RecordKind::NODE => ExpiryRule::OwnTtl(Anchor::Node),
+        RecordKind::SUMMARY => ExpiryRule::OwnTtl(Anchor::Gateway),
+        RecordKind::ALLOTMENT => ExpiryRule::WithAnchor(Anchor::Gateway),
         RecordKind::WORKLOAD
         | RecordKind::TRUST
         | RecordKind::CERTIFICATE
@@ -474,35 +486,35 @@ fn life(kind: RecordKind) -> Life {
         | RecordKind::QUOTA
         | RecordKind::SECRET
         | RecordKind::ROSTER
-        | RecordKind::VOTER_ORDER => Life::Kept,
-        // A claim, and what only a newer version understands.
-        _ => Life::With(Anchor::Node),
+        | RecordKind::VOTER_ORDER => ExpiryRule::Never,
+        // Claims, and kinds from a newer version.
+        _ => ExpiryRule::WithAnchor(Anchor::Node),
     }
 }
 
-/// How long a node record holds: as it says itself, within bounds; all that the store
-/// reads of a body. A summary holds as long as any other.
-fn own_life(record: &Record) -> Duration {
+/// Returns the TTL of an anchor record. A node record may specify its own TTL, within limits; this is the
+/// only body field that the store decodes. All summaries have the same TTL.
+fn anchor_ttl(record: &Record) -> Duration {
     #[derive(Decode)]
     #[cbor(map)]
-    struct Lives {
+    struct TtlField {
         #[n(8)]
-        lives_ms: Option<u64>,
+        ttl_ms: Option<u64>,
     }
     if record.id().kind == RecordKind::SUMMARY {
         return SUMMARY_LIFE;
     }
-    let body = wire::decode_open::<Lives>("a node record", record.body(), limit::RECORD_BYTES_MAX);
-    match body.ok().and_then(|body| body.lives_ms) {
+    let body = wire::decode_open::<TtlField>("a node record", record.body(), limit::RECORD_BYTES_MAX);
+    match body.ok().and_then(|body| body.ttl_ms) {
         Some(ms) => Duration::from_millis(ms).clamp(NODE_RECORD_LIFE, NODE_RECORD_LIFE_MAX),
         None => NODE_RECORD_LIFE,
     }
 }
 
-fn key_of(record: &Record) -> Key {
+fn index_key(record: &Record) -> Key {
     Key { wall: record.hlc().wall, digest: record.digest() }
 }
 
-fn first_of(kind: RecordKind, key: &str) -> RecordId {
+fn lowest_id(kind: RecordKind, key: &str) -> RecordId {
     RecordId { kind, key: key.to_owned(), author: PublicKey([0; 32]) }
 }

@@ -1,51 +1,49 @@
-//! Reconciliation: two nodes end with the same records, at a cost that follows the
-//! difference.
+//! Reconciliation: brings two nodes to the same set of records, at a cost proportional to their difference.
 //!
 //! ```text
 //! initiator                                        responder
-//!   Hello{fingerprint of all, cutoff, cursor} ─────▶
-//!   ◀──────────────────────────────────────── Turn{equal}                 it is over, or
+//!   Hello{total fingerprint, cutoff, cursor} ──────▶
+//!   ◀──────────────────────────────────────── Turn{equal}                 done, or
 //!
-//!   ◀───── Turn{digests that arrived since your cursor, my cursor}        news, or
-//!   Turn{bits: what I lack; digests since yours} ──▶
-//!   ◀────────────── Turn{records; bits: what I lack}
-//!   Turn{records; fingerprint of all} ─────────────▶
-//!   ◀──────────────────────────────────────── Turn{equal}                 and else ranges
+//!   ◀───── Turn{digests that arrived since your cursor, my cursor}        updates, or
+//!   Turn{bits: missing here; digests since yours} ─▶
+//!   ◀───────────── Turn{records; bits: missing here}
+//!   Turn{records; total fingerprint} ──────────────▶
+//!   ◀──────────────────────────────────────── Turn{equal}                 otherwise ranges
 //!
 //!   ◀──────────── Turn{fingerprints of some ranges}                       ranges
-//!   Turn{those that differ, split or listed} ──────▶                      and so on
+//!   Turn{differing ranges, split or listed} ───────▶                      and so on
 //! ```
 //!
-//! **Cutoff.** Both sides leave out what had expired at the initiator's time. The
-//! fingerprint at any cutoff is at hand: the sum of all digests, less those of the
-//! few records that have expired and are not dropped yet.
+//! **Cutoff.** Both sides exclude the records that had expired at the initiator's time. The fingerprint at
+//! any cutoff is cheap to compute: it is the sum of all digests, minus those of the few expired records that
+//! are still stored.
 //!
-//! **Cursors.** A store numbers what arrives in it. The *receiver* remembers how far
-//! it has taken a peer's arrivals in ([`Cursors`]), and says so in its hello; so what
-//! is remembered dies with the store that it describes. A store has another number in
-//! each life, and a cursor on another number counts for nothing.
+//! **Cursors.** A store numbers its records in arrival order. The *receiver* remembers up to which of a
+//! peer's arrivals it has merged ([`Cursors`]), and sends that cursor in its hello, so a cursor is discarded
+//! together with the store whose contents it describes. A store gets a new instance ID at each restart, and a
+//! cursor with a different ID is ignored.
 //!
-//! **Why nothing is lost by them.** A cursor only chooses which digests are offered
-//! *first*. No session that ends in order ends with it: the sets' fingerprints are
-//! compared in each, before anything else and after the news, and where they differ
-//! ranges find what it is, whatever any cursor says: a record that was expired,
-//! evicted, refused, held back or staged when the cursor passed it. A cursor advances
-//! only when a session ended in order and all that was asked for came. A lying peer
-//! thus hides nothing but what it could have kept to itself.
+//! **Why cursors cannot lose records.** A cursor only selects which digests are offered *first*. No
+//! successful session relies on it alone: the total fingerprints are compared at the start and after the
+//! updates, and if they differ, range comparison finds the difference regardless of any cursor. This covers
+//! records that were expired, evicted, rejected, held back or staged when the cursor passed them. A cursor
+//! advances only if the session succeeded and all requested records arrived. A malicious peer can therefore
+//! hide only records that it could have withheld anyway.
 //!
-//! **Changes meanwhile.** A session keeps no copy: each turn reads the store as it is.
-//! What arrives after a range was compared is the next session's, and a record that
-//! was superseded since it was asked for is not sent.
+//! **Concurrent changes.** A session takes no snapshot: each turn reads the current store. A record that
+//! arrives after its range was compared is left to the next session, and a record that was superseded after
+//! it was requested is not sent.
 //!
-//! **Scope.** Two nodes of one zone compare all that they hold; two of different zones
-//! what is for the whole mesh, of which a store keeps an index of its own.
+//! **Scope.** Nodes in the same zone compare all their records. Nodes in different zones compare only
+//! mesh-wide records, for which the store keeps a separate index.
 //!
-//! **Liars.** A peer can waste a session: a cutoff far in the future has this side sort all that
-//! expires until then at each turn, and records that both sides refuse count towards
-//! [`SESSION_BYTES_MAX`]. How often a peer may begin is for the caller to bound.
+//! **Malicious peers.** A peer can waste a session. A cutoff far in the future makes this side sort, in each
+//! turn, all records that expire by then, and records that both sides reject count towards
+//! [`SESSION_BYTES_MAX`]. The caller must limit how often a peer may start a session.
 //!
-//! A peer of version 1 reads the hello as one range over everything, and is answered
-//! in its own protocol; so is one that begins.
+//! **Compatibility.** A version 1 peer reads the hello as a single range over all records. The session falls
+//! back to version 1 with such a peer, whichever side initiates.
 
 mod cursor;
 mod digest;
@@ -69,7 +67,7 @@ use orbweave_model::wire::{self, WireError};
 use orbweave_model::{Wall, limit};
 use outbox::Outbox;
 
-/// The protocol version that this code speaks. It understands version 1 as well.
+/// The current protocol version. Version 1 is also supported.
 pub const SYNC_VERSION: u16 = 2;
 
 /// The protocol version that a node uses. Every released node uses [`Self::Current`].
@@ -91,158 +89,160 @@ pub enum WireVersion {
 /// The maximum number of round trips in a session of version 1. It remains because it is part of the released API.
 #[deprecated(note = "no released node uses version 1; the limit of version 2 is `TURNS_MAX`")]
 pub const ROUNDS_MAX: u32 = v1::ROUNDS_MAX;
-/// Turns of a peer after which a session is given up: twice what a million records take.
+/// Maximum number of peer turns before a session is aborted: twice as many as a million records need.
 pub const TURNS_MAX: u32 = 16;
-/// What arrived since a cursor, at most; where it is more, ranges are cheaper.
+/// Maximum number of updates offered since a cursor. Above this, comparing ranges is cheaper.
 pub const NEWS_MAX: usize = 4_096;
-/// Digests that a peer may offer in one session.
+/// Maximum number of digests that a peer may offer in one session.
 const OFFERS_MAX: usize = limit::RECORDS_MAX;
-/// Bytes of ranges that a peer may send in one session.
+/// Maximum bytes of range messages that a peer may send in one session.
 const RANGES_BYTES_MAX: usize = 8 * 1024 * 1024;
-/// Record bytes in one frame, a single record aside.
+/// Maximum record bytes in one frame, unless the frame holds a single record.
 const RECORDS_FRAME_BYTES: usize = 512 * 1024;
-/// Record bytes that one session carries each way; what is left is the next one's.
+/// Maximum record bytes per session in each direction. The rest is left to the next session.
 pub const SESSION_BYTES_MAX: usize = 16 * 1024 * 1024;
 
-/// Why a session ended early. Records taken before it stay.
+/// The reason why a session was aborted. Records merged before the error are kept.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SyncError {
-    /// A frame was not understood.
+    /// A frame could not be decoded.
     #[error(transparent)]
     Wire(#[from] WireError),
-    /// The set reconciliation found the peer's ranges malformed.
+    /// The peer's ranges are malformed.
     #[error("the peer's ranges are malformed: {0}")]
     Ranges(String),
-    /// A frame that has no place at this point.
-    #[error("a frame out of turn")]
+    /// A frame is not valid in the session's current state.
+    #[error("received an unexpected frame")]
     OutOfTurn,
-    /// More than [`TURNS_MAX`] turns, or [`ROUNDS_MAX`] round trips of version 1.
-    #[error("the reconciliation does not come to an end")]
+    /// The session exceeded [`TURNS_MAX`] turns, or [`ROUNDS_MAX`] round trips in version 1.
+    #[error("the reconciliation exceeded the maximum number of round trips")]
     Endless,
-    /// A peer of another zone wants to compare what is for its own zone alone.
-    #[error("a peer of another zone compares more than what is for the whole mesh")]
+    /// A peer in another zone tried to compare zone-local records.
+    #[error("a peer in another zone tried to compare zone-local records")]
     OutOfScope,
-    /// More digests, ranges or records than one session may carry.
-    #[error("the peer sends more than one session may carry")]
+    /// The peer sent more digests, ranges or records than one session allows.
+    #[error("the peer sent more data than one session allows")]
     TooMuch,
 }
 
-/// What one frame led to.
+/// The result of handling one frame.
 #[derive(Debug, Default)]
 pub struct Step {
     /// Frames to send, in order.
     pub send: Vec<Vec<u8>>,
-    /// Envelopes that the peer sent: neither verified nor authorised yet.
+    /// Record envelopes received from the peer, not yet verified or authorised.
     pub received: Vec<Vec<u8>>,
-    /// The peer waits: take `received` in, then call [`Session::answer`].
+    /// Whether the peer is waiting for a response. If so, merge `received`, then call [`Session::answer`].
     pub answer_due: bool,
-    /// A node on scheduled links listed what it has: call [`Session::give`] with what
-    /// concerns it.
+    /// Whether a node on scheduled links has listed its records. If so, call [`Session::give`] with the
+    /// records that are relevant to it.
     pub scope_due: bool,
-    /// The peer's wall clock, where the frame told it.
+    /// The peer's wall clock, if the frame contained it.
     pub peer_now: Option<Wall>,
-    /// Nothing more will come: the stream can be closed.
+    /// Whether the session is complete, so that the stream can be closed.
     pub finished: bool,
-    /// All of the peer's arrivals up to here were taken in: what to remember of it.
+    /// The new cursor for the peer: all its arrivals up to this position have been received.
     pub seen: Option<Mark>,
-    /// Whether ranges had to be compared, for those who measure.
+    /// Whether ranges had to be compared. Used for metrics.
     pub ranges: bool,
 }
 
-/// How a session begins. By default as with a stranger.
+/// The initial parameters of a session. The defaults assume no earlier session with the peer.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Opening {
-    /// How far this store knows the peer's arrivals.
+    /// This node's cursor into the peer's arrivals.
     pub seen: Option<Mark>,
-    /// A random number: the salt of short digests.
+    /// Random salt for short digests.
     pub salt: u64,
-    /// The version that this side speaks.
+    /// The protocol version that this side uses.
     pub speaks: WireVersion,
-    /// What a peer may begin with.
+    /// The kinds of session that the peer may start.
     pub begins: Begins,
-    /// What the two have in common.
+    /// The scope of the records that both sides share.
     pub scope: Scope,
 }
 
-/// What a peer may begin with. The narrow way is for those on scheduled links: elsewhere
-/// it would be a way round the bounds of a reconciliation.
+/// The kinds of session that a peer may start. Scoped sessions are restricted to nodes on scheduled links,
+/// because other peers could use them to bypass the limits of a reconciliation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Begins {
-    /// A reconciliation.
+    /// Only a full reconciliation.
     #[default]
     Whole,
-    /// The list of what it carries, or a reconciliation: it is on scheduled links.
+    /// A list of the peer's records, or a full reconciliation. Used if the peer is on scheduled links.
     Listed,
-    /// A call for our list, and nothing else: we are on scheduled links.
+    /// Only a request for this node's list. Used if this node is on scheduled links.
     Called,
 }
 
 enum Phase {
     AwaitHello,
-    /// The hello is sent: the answer shows the peer's version.
+    /// The hello has been sent, and the response will show the peer's version.
     AwaitVersion,
     Turns,
     Version1(Box<v1::Session>),
     Scoped(scoped::Phase),
-    Over,
+    Finished,
 }
 
-/// One side of one reconciliation.
+/// One side of a reconciliation session.
 pub struct Session {
     phase: Phase,
     cutoff: Wall,
     salt: u64,
-    speaks: WireVersion,
-    begins: Begins,
+    wire_version: WireVersion,
+    allowed_start: Begins,
     scope: Scope,
-    /// How far this store knows the peer's arrivals.
-    seen: Option<Mark>,
-    /// How far they went when the session began.
+    /// This node's cursor into the peer's arrivals.
+    cursor: Option<Mark>,
+    /// The position of the peer's arrival sequence at the start of the session.
     peer_mark: Option<Mark>,
-    /// A turn of the peer that is to be answered.
-    due: Option<Turn>,
-    /// The session began with news: whether they were all is still to be shown.
-    unverified: bool,
-    /// It began with news, and all of them are told.
-    after_news: bool,
-    /// What our last turn offered, and what it listed.
+    /// A turn from the peer that awaits a response.
+    pending_turn: Option<Turn>,
+    /// Whether the session started with cursor-based updates, and the total fingerprints have yet to be
+    /// compared.
+    needs_fingerprint_check: bool,
+    /// Whether the session started with cursor-based updates, and all of them have been exchanged.
+    updates_exchanged: bool,
+    /// Keys offered in this side's last turn. `listed` holds the keys listed in that turn's ranges.
     offered: Vec<Key>,
     listed: Vec<Key>,
-    /// Records that our last turn asked for, and those that came since.
-    asked: usize,
-    came: usize,
-    /// Nothing was left out so far.
-    whole: bool,
+    /// Number of records requested in this side's last turn. `received_count` counts those received since.
+    requested_count: usize,
+    received_count: usize,
+    /// Whether no record has been left out so far.
+    is_complete: bool,
     turns: u32,
-    offers_taken: usize,
-    ranges_taken: usize,
-    records_taken: usize,
+    offers_received: usize,
+    range_bytes_received: usize,
+    record_bytes_received: usize,
     outbox: Outbox,
-    /// How far the clock that the peer is told of is ahead of the one that this side goes by.
-    told_ahead_ms: i64,
+    /// Offset of the clock reported to the peer from the clock that this side uses.
+    reported_clock_offset_ms: i64,
 }
 
 impl Session {
-    /// Begins a session and gives its first frame. `now` is the corrected wall clock.
+    /// Starts a session, and returns it with its first frame. `now` is the corrected wall clock.
     pub fn initiate(store: &Store, now: Wall, opening: Opening) -> Result<(Self, Vec<u8>), SyncError> {
         Self::respond(opening).begin_whole(store, now)
     }
 
-    /// The same session, which tells the peer of another clock than the corrected one.
+    /// Makes the session report a different clock to the peer: one that reads `reported` when the corrected
+    /// clock reads `now`.
     #[must_use]
-    pub fn telling(mut self, told: Wall, now: Wall) -> Self {
-        let ahead = i128::from(told.0) - i128::from(now.0);
-        self.told_ahead_ms = i64::try_from(ahead).unwrap_or(0);
+    pub fn telling(mut self, reported: Wall, now: Wall) -> Self {
+        let ahead = i128::from(reported.0) - i128::from(now.0);
+        self.reported_clock_offset_ms = i64::try_from(ahead).unwrap_or(0);
         self
     }
 
-    fn told(&self, now: Wall) -> Wall {
-        Wall(now.0.saturating_add_signed(self.told_ahead_ms))
+    fn reported_time(&self, now: Wall) -> Wall {
+        Wall(now.0.saturating_add_signed(self.reported_clock_offset_ms))
     }
 
-    /// Begins this session, which nobody has begun yet.
+    /// Starts a full reconciliation on an unused session, and returns the session with its first frame.
     pub fn begin_whole(self, store: &Store, now: Wall) -> Result<(Self, Vec<u8>), SyncError> {
-        if self.speaks != WireVersion::Current {
+        if self.wire_version != WireVersion::Current {
             if self.scope != Scope::Zone {
                 return Err(SyncError::OutOfScope);
             }
@@ -250,14 +250,14 @@ impl Session {
             let phase = Phase::Version1(Box::new(session));
             return Ok((Self { phase, cutoff: now, ..self }, wire::encode(&hello)));
         }
-        let fingerprint = digest::of_all(&store.live_in(self.scope, now).total())?;
+        let fingerprint = digest::total_fingerprint(&store.live_in(self.scope, now).total())?;
         let hello = Frame::Hello {
             version: SYNC_VERSION,
-            now: self.told(now),
+            now: self.reported_time(now),
             cutoff: now,
             ranges: v1::one_range(fingerprint).into(),
             mark: Some(store.mark()),
-            seen: self.seen,
+            cursor: self.cursor,
             salt: Some(self.salt),
             scope: (self.scope != Scope::Zone).then_some(self.scope),
         };
@@ -265,120 +265,124 @@ impl Session {
         Ok((session, wire::encode(&hello)))
     }
 
-    /// The other side of a session that a peer began.
+    /// Creates the responder's side of a session that a peer starts.
     pub fn respond(opening: Opening) -> Self {
         Self {
             phase: Phase::AwaitHello,
             cutoff: Wall(0),
             salt: opening.salt,
-            speaks: opening.speaks,
-            begins: opening.begins,
+            wire_version: opening.speaks,
+            allowed_start: opening.begins,
             scope: opening.scope,
-            seen: opening.seen,
+            cursor: opening.seen,
             peer_mark: None,
-            due: None,
-            unverified: false,
-            after_news: false,
+            pending_turn: None,
+            needs_fingerprint_check: false,
+            updates_exchanged: false,
             offered: Vec::new(),
             listed: Vec::new(),
-            asked: 0,
-            came: 0,
-            whole: true,
+            requested_count: 0,
+            received_count: 0,
+            is_complete: true,
             turns: 0,
-            offers_taken: 0,
-            ranges_taken: 0,
-            records_taken: 0,
+            offers_received: 0,
+            range_bytes_received: 0,
+            record_bytes_received: 0,
             outbox: Outbox::default(),
-            told_ahead_ms: 0,
+            reported_clock_offset_ms: 0,
         }
     }
 
-    /// Takes one frame of the peer. After an error the session is over.
+    /// Handles one frame from the peer. An error ends the session.
     pub fn handle(&mut self, store: &Store, now: Wall, bytes: &[u8]) -> Result<Step, SyncError> {
-        let result = self.step(store, now, bytes);
-        self.end_if_over(result)
+        let result = self.handle_frame(store, now, bytes);
+        self.finish_if_done(result)
     }
 
-    /// Answers the peer's turn, once its records are taken in.
+    /// Responds to the peer's turn. Call this after merging the turn's records.
     pub fn answer(&mut self, store: &Store) -> Result<Step, SyncError> {
-        let Some(turn) = self.due.take() else { return Err(SyncError::OutOfTurn) };
-        let result = self.answer_turn(store, turn);
-        self.end_if_over(result)
+        let Some(turn) = self.pending_turn.take() else { return Err(SyncError::OutOfTurn) };
+        let result = self.respond_to_turn(store, turn);
+        self.finish_if_done(result)
     }
 
-    fn end_if_over(&mut self, result: Result<Step, SyncError>) -> Result<Step, SyncError> {
+    fn finish_if_done(&mut self, result: Result<Step, SyncError>) -> Result<Step, SyncError> {
         if !matches!(result, Ok(Step { finished: false, .. })) {
-            self.phase = Phase::Over;
+            self.phase = Phase::Finished;
         }
         result
     }
 
-    fn step(&mut self, store: &Store, now: Wall, bytes: &[u8]) -> Result<Step, SyncError> {
+    fn handle_frame(&mut self, store: &Store, now: Wall, bytes: &[u8]) -> Result<Step, SyncError> {
         let frame: Frame = wire::decode_open("a sync frame", bytes, limit::SYNC_FRAME_BYTES_MAX)?;
-        if self.is_scoped(&frame) {
-            return self.step_scoped(store, now, frame);
+        if self.is_scoped_frame(&frame) {
+            return self.handle_scoped_frame(store, now, frame);
         }
         match (&mut self.phase, frame) {
-            (Phase::AwaitHello, hello @ Frame::Hello { .. }) if self.begins != Begins::Called => {
-                self.greet(store, now, hello)
+            (Phase::AwaitHello, hello @ Frame::Hello { .. }) if self.allowed_start != Begins::Called => {
+                self.handle_hello(store, now, hello)
             }
             (Phase::AwaitVersion, Frame::Ranges { .. }) if self.scope != Scope::Zone => {
                 Err(SyncError::OutOfScope)
             }
             (Phase::AwaitVersion, frame @ Frame::Ranges { .. }) => {
-                // Nothing open is the answer of an equal store: there is nothing to copy.
-                let equal = matches!(&frame, Frame::Ranges { ranges, .. } if ranges[..] == *v1::NOTHING_OPEN);
-                let nothing = Store::default();
-                let compared = if equal { &nothing } else { store };
+                // A response with no open ranges means that the stores are equal, so skip the snapshot.
+                let equal =
+                    matches!(&frame, Frame::Ranges { ranges, .. } if ranges[..] == *v1::NO_OPEN_RANGES);
+                let empty_store = Store::default();
+                let compared = if equal { &empty_store } else { store };
                 let mut session = v1::Session::new(compared, self.cutoff, true)?;
-                let step = session.step(now, frame)?;
+                let step = session.handle_frame(now, frame)?;
                 self.phase = Phase::Version1(Box::new(session));
                 Ok(Step { ranges: true, ..step })
             }
-            (Phase::AwaitVersion | Phase::Turns, Frame::Turn(turn)) if self.due.is_none() => self.hear(turn),
-            (Phase::Version1(session), frame) => session.step(now, frame),
+            (Phase::AwaitVersion | Phase::Turns, Frame::Turn(turn)) if self.pending_turn.is_none() => {
+                self.handle_turn_frame(turn)
+            }
+            (Phase::Version1(session), frame) => session.handle_frame(now, frame),
             _ => Err(SyncError::OutOfTurn),
         }
     }
 
-    fn greet(&mut self, store: &Store, now: Wall, hello: Frame) -> Result<Step, SyncError> {
-        let Frame::Hello { version, now: peer_now, cutoff, ranges, mark, seen, salt, scope } = hello else {
+    fn handle_hello(&mut self, store: &Store, now: Wall, hello: Frame) -> Result<Step, SyncError> {
+        let Frame::Hello { version, now: peer_now, cutoff, ranges, mark, cursor: seen, salt, scope } = hello
+        else {
             return Err(SyncError::OutOfTurn);
         };
-        // Whoever wants less gets less; more than what both have in common nobody does.
-        let theirs = scope.unwrap_or_default();
-        if theirs < self.scope {
+        // The peer may narrow the scope, but not widen it beyond the records that both sides share.
+        let peer_scope = scope.unwrap_or_default();
+        if peer_scope < self.scope {
             return Err(SyncError::OutOfScope);
         }
-        self.scope = theirs;
+        self.scope = peer_scope;
         self.cutoff = cutoff;
-        let both = version > 1 && self.speaks == WireVersion::Current;
-        let (Some(mark), Some(salt), true) = (mark, salt, both) else {
+        let both_current = version > 1 && self.wire_version == WireVersion::Current;
+        let (Some(mark), Some(salt), true) = (mark, salt, both_current) else {
             if self.scope != Scope::Zone {
                 return Err(SyncError::OutOfScope);
             }
             let mut session = v1::Session::new(store, cutoff, false)?;
-            let step = session.answer(now, &ranges, peer_now)?;
+            let step = session.respond_to_ranges(now, &ranges, peer_now)?;
             self.phase = Phase::Version1(Box::new(session));
             return Ok(Step { ranges: true, ..step });
         };
         (self.phase, self.salt, self.peer_mark) = (Phase::Turns, salt, Some(mark));
-        let step = self.begin(store, now, v1::fingerprint_of(&ranges), seen)?;
+        let step = self.send_first_turn(store, now, v1::fingerprint_of(&ranges), seen)?;
         Ok(Step { peer_now: Some(peer_now), ..step })
     }
 }
 
-/// The digests of these records in short, to be offered outside of a session.
+/// Encodes the short digests of these records as an offer, for use outside a session.
 pub fn write_offer(entries: &[&Entry]) -> Vec<u8> {
     digest::write_offer(entries, None)
 }
 
-/// Asks for what was offered, in the form in which it was offered.
+/// Encodes a request for offered records, in the same format as the offer.
 pub fn repeat_offer(offers: &[Offered]) -> Vec<u8> {
     digest::repeat_offer(offers)
 }
 
-/// Reads an offer of at most `max` digests.
+/// Decodes an offer of at most `max` digests.
 pub fn read_offer(bytes: &[u8], max: usize) -> Result<Vec<Offered>, SyncError> {
     digest::read_offer(bytes, max)
 }

@@ -1,7 +1,7 @@
-//! Node certificates: who is a member, until when, and who said so.
+//! Node certificates, in which an admission key makes a node a member until a given time.
 
 use crate::authority::Authority;
-use crate::envelope::{EnvelopeError, Signed, SignedBy};
+use crate::envelope::{EnvelopeError, SignedBy, SignedEnvelope};
 use crate::key::{Domain, SecretKey, SignatureCheck};
 use crate::role::Roles;
 use minicbor::{Decode, Encode};
@@ -10,74 +10,75 @@ use orbweave_model::{MeshId, NodeId, PublicKey, Wall, WorkloadName};
 use serde::Serialize;
 use std::time::Duration;
 
-/// A certificate in its envelope.
+/// Maximum size of a certificate, including its envelope.
 pub const CERTIFICATE_BYTES_MAX: usize = 4 * 1024;
-/// A certificate lives at least this many of the longest partitions that the mesh
-/// plans for: one that is renewed at half its life outlives a partition that begins then.
+/// Minimum lifetime of a certificate, as a multiple of the mesh's longest planned partition. A certificate
+/// that is due for renewal at half its lifetime then outlasts a partition that starts at that time.
 pub const CERTIFICATE_PARTITIONS_MIN: u32 = 2;
-/// The longest life of a certificate.
+/// Maximum lifetime of a certificate.
 pub const CERTIFICATE_LIFE_MAX: Duration = Duration::from_secs(5 * 366 * 24 * 3600);
-/// How far before its making a certificate begins, for nodes whose clocks are behind.
+/// Time by which a certificate's validity is backdated, to allow for nodes whose clocks are behind.
 pub const CERTIFICATE_BACKDATE: Duration = Duration::from_secs(10 * 60);
 
-const WHAT: &str = "the certificate";
+const ERROR_SUBJECT: &str = "the certificate";
 
-/// That a node is a member.
+/// A statement that a node is a member of a mesh.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode, Serialize)]
 #[cbor(map)]
 #[serde(rename_all = "camelCase")]
 pub struct Certificate {
-    /// The mesh it is a member of.
+    /// The mesh that the node belongs to.
     #[n(0)]
     pub mesh: MeshId,
-    /// The node.
+    /// The certified node.
     #[n(1)]
     pub node: NodeId,
-    /// The node's name, an RFC 1123 label: for people.
+    /// The node's human-readable name, an RFC 1123 label.
     #[n(2)]
     pub name: String,
-    /// The admission key that signs.
+    /// The admission key that signs the certificate.
     #[n(3)]
     pub issuer: PublicKey,
-    /// The first moment at which it holds.
+    /// Start of the validity period, inclusive.
     #[n(4)]
     pub not_before: Wall,
-    /// The first moment at which it no longer holds.
+    /// End of the validity period, exclusive.
     #[n(5)]
     pub expires: Wall,
-    /// Of two certificates of one node the one with the higher serial is the newer.
+    /// Orders the certificates of one node. A higher serial is newer.
     #[n(6)]
     pub serial: u64,
 }
 
-/// Why a certificate was refused, or cannot be made. Nothing was changed.
+/// The reason why a certificate was rejected or could not be created. No state was changed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CertificateError {
-    /// No signed envelope.
+    /// The bytes are not a signed envelope.
     #[error(transparent)]
     Envelope(#[from] EnvelopeError),
-    /// The payload is not understood.
+    /// The payload could not be decoded.
     #[error(transparent)]
     Body(#[from] WireError),
-    /// The name of the node is no RFC 1123 label.
-    #[error("the certificate's node name is no name: 1 to 63 lower-case letters, digits and '-'")]
+    /// The node name is not an RFC 1123 label.
+    #[error("the certificate's node name is invalid: use 1 to 63 lower-case letters, digits and '-'")]
     Name,
-    /// It is a certificate of another mesh.
+    /// The certificate belongs to another mesh.
     #[error(
-        "the certificate is of mesh {found}, but this is mesh {expected}: join this mesh with a ticket of it"
+        "the certificate belongs to mesh {found}, but this is mesh {expected}: join this mesh with one of \
+         its tickets"
     )]
     OtherMesh {
-        /// This mesh.
+        /// The ID of this mesh.
         expected: MeshId,
-        /// The mesh that it names.
+        /// The mesh ID in the certificate.
         found: MeshId,
     },
-    /// Another key signed than the one that it names as its issuer.
+    /// The certificate is signed by a key other than its stated issuer.
     #[error("the certificate names {issuer} as its issuer but is signed by {signer}")]
     WrongSigner {
-        /// Who should have signed.
+        /// The issuer named in the certificate.
         issuer: PublicKey,
-        /// Who signed.
+        /// The key that signed the certificate.
         signer: PublicKey,
     },
     /// The signature does not match.
@@ -85,67 +86,70 @@ pub enum CertificateError {
         "the certificate's signature by {issuer} does not match: it was altered, or signed by another key"
     )]
     BadSignature {
-        /// Whose signature it should be.
+        /// The issuer whose signature failed to verify.
         issuer: PublicKey,
     },
     /// The node's key is revoked.
     #[error("node {node} is revoked and barred from this mesh: it needs a new key and a new ticket")]
     Revoked {
-        /// The node.
+        /// The revoked node.
         node: NodeId,
     },
-    /// The issuer may not admit nodes: never could, its delegation has ended, or it is revoked.
+    /// The issuer may not admit nodes: it never had the role, its delegation has expired, or it is revoked.
     #[error(
-        "the certificate's issuer {issuer} may not admit nodes to this mesh (or may no longer): join again through a node that may"
+        "the certificate's issuer {issuer} may not admit nodes to this mesh, or has lost that role: join \
+         again through a node that may admit nodes"
     )]
     UntrustedIssuer {
-        /// The issuer.
+        /// The issuer named in the certificate.
         issuer: PublicKey,
     },
-    /// The certificate's life is shorter than a planned partition asks for.
-    #[error("a certificate of this mesh must live at least {} hours, {CERTIFICATE_PARTITIONS_MIN} times its longest partition", .min.as_secs() / 3600)]
+    /// The certificate's lifetime is too short for the mesh's longest planned partition.
+    #[error("a certificate of this mesh must be valid for at least {} hours, {CERTIFICATE_PARTITIONS_MIN} times \
+         the mesh's longest partition", .min.as_secs() / 3600)]
     TooShort {
-        /// The shortest life.
+        /// The minimum lifetime.
         min: Duration,
     },
-    /// The certificate's life is longer than any may be, or ends before it begins.
-    #[error("a certificate must end after its beginning, and within {} days of it", CERTIFICATE_LIFE_MAX.as_secs() / 86_400)]
+    /// The certificate's lifetime exceeds the maximum, or it does not expire after its start.
+    #[error("a certificate must expire after its start, and within {} days of it", CERTIFICATE_LIFE_MAX.as_secs() / 86_400)]
     Life,
-    /// It does not hold yet.
+    /// The certificate is not valid yet.
     #[error(
-        "the certificate of node {node} holds from {not_before} on, and it is {now} UTC: check this machine's clock"
+        "the certificate of node {node} is not valid before {not_before}, and it is {now} UTC: check this \
+         machine's clock"
     )]
     NotYetValid {
-        /// The node.
+        /// The certified node.
         node: NodeId,
-        /// When it begins.
+        /// Start of the validity period.
         not_before: Wall,
-        /// When it was looked at.
+        /// The time of the verification.
         now: Wall,
     },
-    /// It has expired and nothing else is wrong with it: its node may renew it and do nothing else.
+    /// The certificate has expired but is otherwise valid. Its node may only renew it.
     #[error("the certificate of node {} has expired: the node may only renew it", .certificate.node)]
     Expired {
-        /// What it says.
+        /// The expired certificate.
         certificate: Box<Certificate>,
     },
 }
 
 impl Certificate {
-    /// A certificate to be issued now. Without a `life` it gets the shortest that the
-    /// mesh's longest partition allows; a shorter one is an error.
+    /// Creates an unsigned certificate that is valid from `now`. `lifetime` defaults to the minimum for the
+    /// mesh's longest partition; a shorter lifetime is an error.
     pub fn draft(
         authority: &Authority,
         node: NodeId,
         name: &str,
         issuer: PublicKey,
         now: Wall,
-        life: Option<Duration>,
+        lifetime: Option<Duration>,
         serial: u64,
     ) -> Result<Self, CertificateError> {
         let min = Self::life_min(authority);
-        let life = life.unwrap_or(min);
-        if life < min {
+        let lifetime = lifetime.unwrap_or(min);
+        if lifetime < min {
             return Err(CertificateError::TooShort { min });
         }
         let not_before = now - CERTIFICATE_BACKDATE;
@@ -155,37 +159,37 @@ impl Certificate {
             name: name.to_owned(),
             issuer,
             not_before,
-            expires: now + life,
+            expires: now + lifetime,
             serial,
         };
-        certificate.check()?;
+        certificate.validate()?;
         Ok(certificate)
     }
 
-    /// The shortest life of a certificate of this mesh.
+    /// Returns the minimum lifetime of a certificate in this mesh.
     pub fn life_min(authority: &Authority) -> Duration {
         authority.genesis().partition_max().saturating_mul(CERTIFICATE_PARTITIONS_MIN)
     }
 
-    /// Signs it as it is. `issuer` must be the key that the certificate names; if it is
-    /// not, the result verifies nowhere.
+    /// Signs the certificate without validating it. `issuer` must be the key that the certificate names, or
+    /// the result fails verification.
     pub fn issue(&self, issuer: &SecretKey) -> Vec<u8> {
-        Signed::new(Domain::Certificate, wire::encode(self), &[issuer]).encode()
+        SignedEnvelope::new(Domain::Certificate, wire::encode(self), &[issuer]).encode()
     }
 
-    /// Verifies a certificate at this moment. [`CertificateError::Expired`] is returned
-    /// only if nothing else is wrong.
+    /// Verifies a certificate at the time `now`. [`CertificateError::Expired`] is returned only if the
+    /// certificate is otherwise valid.
     ///
-    /// The issuer must be entitled *now*, not when it signed: nobody can prove when
-    /// that was, and a thief of a key whose time is over could put any date.
+    /// The issuer must be authorised at `now`, not at the time of signing. The signing time cannot be proved,
+    /// and an attacker who stole an expired key could choose any date.
     pub fn verify(
         bytes: &[u8],
         authority: &Authority,
         now: Wall,
         check: &dyn SignatureCheck,
     ) -> Result<Certificate, CertificateError> {
-        let signed = Signed::read(WHAT, bytes, CERTIFICATE_BYTES_MAX, 1)?;
-        let certificate: Self = wire::decode_open(WHAT, &signed.payload, CERTIFICATE_BYTES_MAX)?;
+        let signed = SignedEnvelope::read(ERROR_SUBJECT, bytes, CERTIFICATE_BYTES_MAX, 1)?;
+        let certificate: Self = wire::decode_open(ERROR_SUBJECT, &signed.payload, CERTIFICATE_BYTES_MAX)?;
         let Self { mesh, node, issuer, not_before, expires, .. } = certificate;
         if mesh != authority.mesh() {
             return Err(CertificateError::OtherMesh { expected: authority.mesh(), found: mesh });
@@ -198,7 +202,7 @@ impl Certificate {
                 return Err(CertificateError::BadSignature { issuer });
             }
         }
-        certificate.check()?;
+        certificate.validate()?;
         if authority.is_revoked(&node.into()) {
             return Err(CertificateError::Revoked { node });
         }
@@ -214,7 +218,7 @@ impl Certificate {
         Ok(certificate)
     }
 
-    /// As [`Certificate::verify`], for a node that asks for a new one: age is no fault.
+    /// Like [`Certificate::verify`], but accepts an expired certificate. Used when a node requests a renewal.
     pub fn verify_for_renewal(
         bytes: &[u8],
         authority: &Authority,
@@ -227,8 +231,8 @@ impl Certificate {
         }
     }
 
-    /// What may take the place of this one, to be issued now: of the same node, under the
-    /// same name, with a higher serial.
+    /// Creates an unsigned replacement for this certificate, valid from `now`, with the same node and name
+    /// and a higher serial.
     pub fn successor(
         &self,
         authority: &Authority,
@@ -239,17 +243,17 @@ impl Certificate {
         Self::draft(authority, self.node, &self.name, issuer, now, None, serial)
     }
 
-    /// The moment from which on its node asks for a new one: half of its life.
+    /// Returns when the node should start to request a renewal: halfway through the certificate's lifetime.
     pub fn renew_from(&self) -> Wall {
         Wall(self.not_before.0.saturating_add(self.expires.0.saturating_sub(self.not_before.0) / 2))
     }
 
-    fn check(&self) -> Result<(), CertificateError> {
+    fn validate(&self) -> Result<(), CertificateError> {
         if self.name.parse::<WorkloadName>().is_err() {
             return Err(CertificateError::Name);
         }
-        let longest = self.not_before + CERTIFICATE_LIFE_MAX + CERTIFICATE_BACKDATE;
-        if self.expires <= self.not_before || self.expires > longest {
+        let latest_expiry = self.not_before + CERTIFICATE_LIFE_MAX + CERTIFICATE_BACKDATE;
+        if self.expires <= self.not_before || self.expires > latest_expiry {
             return Err(CertificateError::Life);
         }
         Ok(())

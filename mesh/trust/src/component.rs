@@ -1,4 +1,4 @@
-//! The bytes of a component that are those of a verified release.
+//! Component bytes that have been checked against a verified release.
 
 use crate::release::Release;
 use orbweave_model::Hash;
@@ -6,45 +6,47 @@ use sha2::{Digest, Sha256};
 use std::fmt;
 use std::sync::Arc;
 
-/// A component that may be compiled and run: its bytes are what a verified release
-/// says. There is no other way to make one than [`Release::check_component`].
+/// A component that may be compiled and run, because its bytes match a verified release. It can only be
+/// created by [`Release::check_component`].
 #[derive(Clone)]
 pub struct Component {
     release: Release,
     bytes: Arc<[u8]>,
 }
 
-/// Why bytes are not the component of a release. They must not be compiled or run.
+/// The reason why bytes do not match a release. Such bytes must not be compiled or run.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ComponentError {
     /// The length differs.
     #[error(
-        "the component of {name} has {given} bytes, but its release is of {expected}: it was cut, or is another one"
+        "the component of {name} has {given} bytes, but its release specifies {expected}: it is truncated, \
+         or is a different component"
     )]
     Size {
         /// The release's name.
         name: String,
-        /// The bytes that the release says.
+        /// The size specified in the release, in bytes.
         expected: u64,
-        /// The bytes that there are.
+        /// The actual size, in bytes.
         given: u64,
     },
     /// The BLAKE3 hash differs.
     #[error(
-        "the component of {name} was tampered with: its BLAKE3 hash is {given}, but its release is of {expected}"
+        "the component of {name} was tampered with: its BLAKE3 hash is {given}, but its release specifies \
+         {expected}"
     )]
     Tampered {
         /// The release's name.
         name: String,
-        /// The hash that the release says.
+        /// The hash specified in the release.
         expected: Hash,
-        /// The hash of the bytes.
+        /// The actual hash of the bytes.
         given: Hash,
     },
-    /// The BLAKE3 hash is right, the SHA-256 hash differs: the publisher signed a release
-    /// that contradicts itself.
+    /// The BLAKE3 hash matches but the SHA-256 hash differs, so the publisher signed an inconsistent release.
     #[error(
-        "the component of {name} has another SHA-256 hash than its release says: the release contradicts itself, let it be signed again"
+        "the SHA-256 hash of the component of {name} does not match its release: the release is \
+         inconsistent and must be signed again"
     )]
     Sha256 {
         /// The release's name.
@@ -53,21 +55,20 @@ pub enum ComponentError {
 }
 
 impl Release {
-    /// Whether these bytes are the component that was released: size first, then
-    /// BLAKE3, then SHA-256.
+    /// Checks that `wasm` is the released component, by size, then BLAKE3 hash, then SHA-256 hash.
     pub fn check_component(
         &self,
         wasm: impl AsRef<[u8]> + Into<Arc<[u8]>>,
     ) -> Result<Component, ComponentError> {
         let (statement, bytes) = (self.statement(), wasm.as_ref());
         let name = || statement.name.clone();
-        let given = u64::try_from(bytes.len()).unwrap_or(u64::MAX);
-        if given != statement.size {
-            return Err(ComponentError::Size { name: name(), expected: statement.size, given });
+        let actual = u64::try_from(bytes.len()).unwrap_or(u64::MAX);
+        if actual != statement.size {
+            return Err(ComponentError::Size { name: name(), expected: statement.size, given: actual });
         }
-        let given = Hash::of(bytes);
-        if given != statement.blake3 {
-            return Err(ComponentError::Tampered { name: name(), expected: statement.blake3, given });
+        let actual = Hash::of(bytes);
+        if actual != statement.blake3 {
+            return Err(ComponentError::Tampered { name: name(), expected: statement.blake3, given: actual });
         }
         let sha256: [u8; 32] = Sha256::digest(bytes).into();
         if sha256 != statement.sha256 {
@@ -78,17 +79,17 @@ impl Release {
 }
 
 impl Component {
-    /// The release that it belongs to.
+    /// Returns the component's release.
     pub fn release(&self) -> &Release {
         &self.release
     }
 
-    /// The WebAssembly.
+    /// Returns the WebAssembly binary.
     pub fn bytes(&self) -> &[u8] {
         &self.bytes
     }
 
-    /// The BLAKE3 hash of the bytes, which was checked.
+    /// Returns the verified BLAKE3 hash of the binary.
     pub fn hash(&self) -> Hash {
         self.release.statement().blake3
     }

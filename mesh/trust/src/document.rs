@@ -1,6 +1,6 @@
-//! Trust documents: what the roots add to the genesis, or take back.
+//! Trust documents, in which the root keys delegate roles or revoke keys after genesis.
 
-use crate::envelope::{EndorsementError, EnvelopeError, SIGNATURES_MAX, Signed, SignedBy};
+use crate::envelope::{EndorsementError, EnvelopeError, SIGNATURES_MAX, SignedBy, SignedEnvelope};
 use crate::genesis::Genesis;
 use crate::key::{Domain, SecretKey, SignatureCheck};
 use crate::role::Roles;
@@ -9,79 +9,80 @@ use orbweave_model::wire::{self, WireError};
 use orbweave_model::{MeshId, PublicKey, Wall};
 use serde::Serialize;
 
-/// A trust document in its envelope.
+/// Maximum size of a trust document, including its envelope.
 pub const DOCUMENT_BYTES_MAX: usize = 8 * 1024;
 
-const WHAT: &str = "the trust document";
+const ERROR_SUBJECT: &str = "the trust document";
 const DELEGATE: u8 = 0;
 const REVOKE: u8 = 1;
 
-/// What the roots say about a key.
+/// A statement by the root keys about another key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(tag = "kind", rename_all = "camelCase", rename_all_fields = "camelCase")]
 pub enum TrustStatement {
-    /// The key has these roles, up to and including a moment. Several for one key add up.
+    /// Grants roles to a key until a given time. Multiple delegations to one key are cumulative.
     Delegate {
-        /// Whose roles.
+        /// The key that receives the roles.
         key: PublicKey,
-        /// The roles.
+        /// The delegated roles.
         roles: Roles,
-        /// The last moment at which it has them.
+        /// End of the delegation, inclusive.
         not_after: Wall,
     },
-    /// The key has no role and no place in the mesh any more, for ever, whatever
-    /// arrives before or after.
+    /// Permanently removes a key's roles and membership, regardless of documents that arrive before or after.
     Revoke {
-        /// Which key: of a node, a delegate, a publisher, an operator or a root.
+        /// The revoked key: of a node, a delegate, a publisher, an operator or a root.
         key: PublicKey,
     },
 }
 
-/// Why a trust document was refused. Nothing was changed.
+/// The reason why a trust document was rejected. No state was changed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TrustError {
-    /// No signed envelope.
+    /// The bytes are not a signed envelope.
     #[error(transparent)]
     Envelope(#[from] EnvelopeError),
-    /// The payload is not understood.
+    /// The payload could not be decoded.
     #[error(transparent)]
     Body(#[from] WireError),
-    /// It is a document of another mesh.
-    #[error("the trust document is of mesh {found}, but this is mesh {expected}")]
+    /// The document belongs to another mesh.
+    #[error("the trust document belongs to mesh {found}, but this is mesh {expected}")]
     OtherMesh {
-        /// This mesh.
+        /// The ID of this mesh.
         expected: MeshId,
-        /// The mesh that it names.
+        /// The mesh ID in the document.
         found: MeshId,
     },
-    /// Not signed by enough roots.
+    /// The document is not validly signed by enough root keys.
     #[error("the trust document is refused: {0}")]
     Endorsement(#[from] EndorsementError),
-    /// It says something that only a newer version understands.
+    /// The document's kind belongs to a newer version.
     #[error(
-        "the trust document is of kind {kind}, which this version does not know: it is genuine, update this node"
+        "the trust document is validly signed, but this version does not support its kind {kind}: update \
+         this node"
     )]
     UnknownKind {
-        /// The kind that it names.
+        /// The kind in the document.
         kind: u8,
     },
-    /// Of a known kind, but what the kind needs is missing.
+    /// The document lacks a field that its kind requires.
     #[error("the trust document lacks {field}")]
     Incomplete {
-        /// What is missing.
+        /// Description of the missing field.
         field: &'static str,
     },
-    /// The bound on documents is reached.
-    #[error("this node holds {max} {what} already and takes no more")]
+    /// The limit on stored documents has been reached.
+    #[error("this node already stores the maximum of {max} {what}")]
     TooMany {
-        /// Of what.
+        /// The type of document: "delegations" or "revocations".
         what: &'static str,
-        /// The bound.
+        /// The limit for that type.
         max: usize,
     },
 }
 
-/// The payload. Flat and open: a later version may add kinds and keys.
+/// The payload of a trust document. It is a flat, extensible map, so that later versions can add kinds and
+/// fields.
 #[derive(Encode, Decode)]
 #[cbor(map)]
 struct Body {
@@ -99,12 +100,12 @@ struct Body {
 
 impl Body {
     fn statement(&self) -> Result<TrustStatement, TrustError> {
-        let key = self.key.ok_or(TrustError::Incomplete { field: "the key that it is about" });
+        let key = self.key.ok_or(TrustError::Incomplete { field: "a subject key" });
         match self.kind {
             DELEGATE => Ok(TrustStatement::Delegate {
                 key: key?,
                 roles: self.roles.ok_or(TrustError::Incomplete { field: "roles" })?,
-                not_after: self.not_after.ok_or(TrustError::Incomplete { field: "an end" })?,
+                not_after: self.not_after.ok_or(TrustError::Incomplete { field: "an expiry time" })?,
             }),
             REVOKE => Ok(TrustStatement::Revoke { key: key? }),
             kind => Err(TrustError::UnknownKind { kind }),
@@ -113,8 +114,8 @@ impl Body {
 }
 
 impl TrustStatement {
-    /// Signs it for one mesh with each of these roots. Whether they suffice is for
-    /// [`TrustStatement::verify`].
+    /// Signs the statement for one mesh with each of the given root keys. [`TrustStatement::verify`] checks
+    /// whether they are sufficient.
     pub fn sign(&self, mesh: MeshId, roots: &[&SecretKey]) -> Vec<u8> {
         let body = match *self {
             Self::Delegate { key, roles, not_after } => {
@@ -122,36 +123,37 @@ impl TrustStatement {
             }
             Self::Revoke { key } => Body { mesh, kind: REVOKE, key: Some(key), roles: None, not_after: None },
         };
-        Signed::new(Domain::TrustDocument, wire::encode(&body), roots).encode()
+        SignedEnvelope::new(Domain::TrustDocument, wire::encode(&body), roots).encode()
     }
 
-    /// Adds the signature of one more root to a document that may not have enough yet.
+    /// Adds another root key's signature to a document, which may still be below the threshold.
     pub fn cosign(document: &[u8], root: &SecretKey) -> Result<Vec<u8>, EnvelopeError> {
-        let mut signed = Signed::read(WHAT, document, DOCUMENT_BYTES_MAX, SIGNATURES_MAX)?;
+        let mut signed = SignedEnvelope::read(ERROR_SUBJECT, document, DOCUMENT_BYTES_MAX, SIGNATURES_MAX)?;
         let signature = root.sign(Domain::TrustDocument, &signed.payload);
         signed.add(SignedBy { key: root.public(), signature });
         Ok(signed.encode())
     }
 
-    /// Verifies a document of this mesh against its genesis. What revocations take from
-    /// it is for [`Authority`](crate::Authority), which knows them.
+    /// Verifies a document against this mesh's genesis document. Revocations are not considered;
+    /// [`Authority`](crate::Authority) applies them.
     pub fn verify(
         document: &[u8],
         mesh: MeshId,
         genesis: &Genesis,
         check: &dyn SignatureCheck,
     ) -> Result<TrustStatement, TrustError> {
-        open(document, mesh, genesis, check)?.1
+        verify_and_decode(document, mesh, genesis, check)?.1
     }
 
-    /// Reads a document that was verified before, without checking its signatures again.
+    /// Decodes a previously verified document, without checking its signatures again.
     #[doc(hidden)]
     pub fn read_verified(document: &[u8]) -> Option<TrustStatement> {
-        let signed = Signed::read(WHAT, document, DOCUMENT_BYTES_MAX, SIGNATURES_MAX).ok()?;
-        wire::decode_open::<Body>(WHAT, &signed.payload, DOCUMENT_BYTES_MAX).ok()?.statement().ok()
+        let signed =
+            SignedEnvelope::read(ERROR_SUBJECT, document, DOCUMENT_BYTES_MAX, SIGNATURES_MAX).ok()?;
+        wire::decode_open::<Body>(ERROR_SUBJECT, &signed.payload, DOCUMENT_BYTES_MAX).ok()?.statement().ok()
     }
 
-    /// The key that it is about.
+    /// Returns the key that the statement applies to.
     pub fn key(&self) -> &PublicKey {
         match self {
             Self::Delegate { key, .. } | Self::Revoke { key } => key,
@@ -159,18 +161,19 @@ impl TrustStatement {
     }
 }
 
-/// A genuine document, and what it says if this version understands it.
-pub(crate) fn open(
+/// Verifies a document, and returns its envelope and its statement. The inner result is an error if this
+/// version cannot interpret the statement.
+pub(crate) fn verify_and_decode(
     document: &[u8],
     mesh: MeshId,
     genesis: &Genesis,
     check: &dyn SignatureCheck,
-) -> Result<(Signed, Result<TrustStatement, TrustError>), TrustError> {
-    let signed = Signed::read(WHAT, document, DOCUMENT_BYTES_MAX, SIGNATURES_MAX)?;
-    let body: Body = wire::decode_open(WHAT, &signed.payload, DOCUMENT_BYTES_MAX)?;
+) -> Result<(SignedEnvelope, Result<TrustStatement, TrustError>), TrustError> {
+    let signed = SignedEnvelope::read(ERROR_SUBJECT, document, DOCUMENT_BYTES_MAX, SIGNATURES_MAX)?;
+    let body: Body = wire::decode_open(ERROR_SUBJECT, &signed.payload, DOCUMENT_BYTES_MAX)?;
     if body.mesh != mesh {
         return Err(TrustError::OtherMesh { expected: mesh, found: body.mesh });
     }
-    signed.endorsed(Domain::TrustDocument, &genesis.roots, genesis.threshold, check)?;
+    signed.verify_root_signatures(Domain::TrustDocument, &genesis.roots, genesis.threshold, check)?;
     Ok((signed, body.statement()))
 }

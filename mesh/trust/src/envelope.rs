@@ -1,71 +1,71 @@
-//! The envelope of genesis, trust documents and certificates: a payload kept as it
-//! came, and signatures in the order of their keys, so that it has one encoding only.
+//! The envelope of genesis documents, trust documents and certificates. It holds the payload as received and
+//! the signatures ordered by key, so it has only one valid encoding.
 
 use crate::key::{Domain, SecretKey, SignatureCheck};
 use minicbor::{Decode, Encode};
 use orbweave_model::wire::{self, WireError};
 use orbweave_model::{PublicKey, Signature};
 
-/// Signatures of one envelope.
+/// Maximum number of signatures in one envelope.
 pub const SIGNATURES_MAX: usize = 16;
 
-/// Why bytes are no signed document. Nothing was changed.
+/// The reason why bytes are not a signed document. No state was changed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum EnvelopeError {
-    /// Not the CBOR of an envelope, or altered.
+    /// The bytes are not the CBOR of an envelope, or were altered.
     #[error(transparent)]
     Wire(#[from] WireError),
     /// There is no signature.
-    #[error("{what} is unsigned: it carries no signature at all")]
+    #[error("{what} is unsigned: it has no signature")]
     Unsigned {
-        /// What was read.
+        /// Description of the document being decoded.
         what: &'static str,
     },
-    /// More signatures than a document of this kind may have.
+    /// The envelope has more signatures than its kind of document allows.
     #[error("{what} carries {count} signatures, more than the {max} allowed")]
     TooManySignatures {
-        /// What was read.
+        /// Description of the document being decoded.
         what: &'static str,
-        /// How many there are.
+        /// Number of signatures in the envelope.
         count: usize,
-        /// How many there may be.
+        /// Maximum number of signatures.
         max: usize,
     },
     /// The signatures are not in ascending order of their keys, or one key signed twice.
-    #[error("{what} has its signatures out of order or twice by one key")]
+    #[error("{what} has signatures that are out of order, or two by the same key")]
     Disorder {
-        /// What was read.
+        /// Description of the document being decoded.
         what: &'static str,
     },
 }
 
-/// Why a document is not endorsed by the roots. Nothing was changed.
+/// The reason why a document's root signatures are insufficient. No state was changed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum EndorsementError {
-    /// Someone signed who is no root of the mesh.
-    #[error("signed by {key}, which is no root key of this mesh")]
+    /// A signer is not a root key of the mesh.
+    #[error("signed by {key}, which is not a root key of this mesh")]
     NotARoot {
-        /// Who signed.
+        /// The key that signed.
         key: PublicKey,
     },
-    /// A signature does not match. One bad signature refuses the document, even if
-    /// enough others are good: nothing in an envelope may be altered.
+    /// A signature is invalid. One invalid signature rejects the document even if enough others are valid, so
+    /// that no part of an envelope can be altered.
     #[error("the signature of {key} does not match: the document was altered, or signed by another key")]
     BadSignature {
-        /// Whose signature.
+        /// The key whose signature is invalid.
         key: PublicKey,
     },
     /// Not enough roots signed.
-    #[error("signed by {have} root keys, but this mesh asks for {need}: let more roots sign it")]
+    #[error("signed by {have} root keys, but this mesh requires {need}: have more root keys sign it")]
     TooFew {
-        /// How many signed.
+        /// Number of root keys that signed.
         have: usize,
-        /// How many must.
+        /// Number of root keys required.
         need: usize,
     },
 }
 
-/// One signature and whose it is.
+/// A signature and the key that made it.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(array)]
 pub(crate) struct SignedBy {
@@ -75,10 +75,10 @@ pub(crate) struct SignedBy {
     pub signature: Signature,
 }
 
-/// A payload under signatures.
+/// A payload with its signatures.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(array)]
-pub(crate) struct Signed {
+pub(crate) struct SignedEnvelope {
     #[n(0)]
     #[cbor(with = "minicbor::bytes")]
     pub payload: Vec<u8>,
@@ -86,7 +86,7 @@ pub(crate) struct Signed {
     pub signatures: Vec<SignedBy>,
 }
 
-impl Signed {
+impl SignedEnvelope {
     /// Signs a payload with each of the keys.
     pub fn new(domain: Domain, payload: Vec<u8>, keys: &[&SecretKey]) -> Self {
         let mut signed = Self { payload, signatures: Vec::new() };
@@ -96,20 +96,20 @@ impl Signed {
         signed
     }
 
-    /// Reads an envelope. The signatures are not checked yet.
+    /// Decodes an envelope. The signatures are not verified.
     pub fn read(
         what: &'static str,
         bytes: &[u8],
         bytes_max: usize,
-        max: usize,
+        signatures_max: usize,
     ) -> Result<Self, EnvelopeError> {
         let signed: Self = wire::decode_exact(what, bytes, bytes_max)?;
         let count = signed.signatures.len();
         if count == 0 {
             return Err(EnvelopeError::Unsigned { what });
         }
-        if count > max {
-            return Err(EnvelopeError::TooManySignatures { what, count, max });
+        if count > signatures_max {
+            return Err(EnvelopeError::TooManySignatures { what, count, max: signatures_max });
         }
         if !signed.signatures.is_sorted_by(|a, b| a.key < b.key) {
             return Err(EnvelopeError::Disorder { what });
@@ -117,31 +117,31 @@ impl Signed {
         Ok(signed)
     }
 
-    /// Adds a signature in its place. Of two by one key the smaller stays, so that
-    /// adding is order-free and idempotent. Whether anything changed.
-    pub fn add(&mut self, by: SignedBy) -> bool {
-        match self.signatures.binary_search_by(|have| have.key.cmp(&by.key)) {
+    /// Inserts a signature in key order, and returns whether the envelope changed. Of two signatures by one
+    /// key the smaller is kept, so that adding is idempotent and independent of order.
+    pub fn add(&mut self, signed_by: SignedBy) -> bool {
+        match self.signatures.binary_search_by(|existing| existing.key.cmp(&signed_by.key)) {
             Ok(at) => match self.signatures.get_mut(at) {
-                Some(have) if by.signature < have.signature => {
-                    *have = by;
+                Some(existing) if signed_by.signature < existing.signature => {
+                    *existing = signed_by;
                     true
                 }
                 _ => false,
             },
             Err(at) => {
-                self.signatures.insert(at, by);
+                self.signatures.insert(at, signed_by);
                 true
             }
         }
     }
 
-    /// The one encoding.
+    /// Returns the canonical encoding.
     pub fn encode(&self) -> Vec<u8> {
         wire::encode(self)
     }
 
-    /// Whether every signature is a root's and matches, and there are enough.
-    pub fn endorsed(
+    /// Checks that every signature is valid and by a root key, and that there are at least `threshold`.
+    pub fn verify_root_signatures(
         &self,
         domain: Domain,
         roots: &[PublicKey],

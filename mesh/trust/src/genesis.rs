@@ -1,6 +1,6 @@
-//! The first document of a mesh. Its payload's hash is the mesh's id.
+//! The genesis document, which defines a mesh. The hash of its payload is the mesh ID.
 
-use crate::envelope::{EndorsementError, EnvelopeError, SIGNATURES_MAX, Signed, SignedBy};
+use crate::envelope::{EndorsementError, EnvelopeError, SIGNATURES_MAX, SignedBy, SignedEnvelope};
 use crate::key::{Domain, SecretKey, SignatureCheck};
 use crate::role::Grant;
 use crate::text;
@@ -11,130 +11,130 @@ use serde::Serialize;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// A genesis document in its envelope.
+/// Maximum size of a genesis document, including its envelope.
 pub const GENESIS_BYTES_MAX: usize = 16 * 1024;
-/// Root keys of a mesh.
+/// Maximum number of root keys in a mesh.
 pub const ROOTS_MAX: usize = SIGNATURES_MAX;
-/// Keys that a genesis gives roles to.
+/// Maximum number of keys to which a genesis document grants roles.
 pub const GRANTS_MAX: usize = 64;
 /// The longest partition that a mesh may plan for.
 pub const PARTITION_MAX: Duration = Duration::from_secs(366 * 24 * 3600);
 
-const WHAT: &str = "the genesis document";
+const ERROR_SUBJECT: &str = "the genesis document";
 
-/// What a mesh is, from its first day: its roots, who admits, publishes and operates,
-/// and how long a partition it plans for. It never changes; trust documents add to it.
+/// The definition of a mesh: its root keys, its initial admission, publisher and operator keys, and the
+/// longest partition that it plans for. It is immutable; trust documents extend it.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode, Serialize)]
 #[cbor(map)]
 #[serde(rename_all = "camelCase")]
 pub struct Genesis {
-    /// The mesh's name, an RFC 1123 label: for people.
+    /// The mesh's human-readable name, an RFC 1123 label.
     #[n(0)]
     pub name: String,
     /// The root keys.
     #[n(1)]
     pub roots: Vec<PublicKey>,
-    /// How many of the roots must sign: the genesis itself, and every trust document.
+    /// Number of root keys that must sign the genesis document and every trust document.
     #[n(2)]
     pub threshold: u8,
-    /// Who may do what, until revoked.
+    /// The initial roles of keys, valid until the key is revoked.
     #[n(3)]
     pub grants: Vec<Grant>,
     /// The longest partition that the mesh plans for, in milliseconds.
     #[n(4)]
     pub partition_max_ms: u64,
-    /// When it was made.
+    /// Creation time of the mesh.
     #[n(5)]
     pub created: Wall,
-    /// Random, so that two meshes of one name are two meshes.
+    /// Random bytes that give meshes with the same name different IDs.
     #[n(6)]
     #[cbor(with = "minicbor::bytes")]
     #[serde(serialize_with = "text::hex")]
     pub salt: [u8; 16],
 }
 
-/// Why a genesis says nothing that a mesh could be built on.
+/// The reason why the contents of a genesis document are invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum GenesisFault {
-    /// The name is no RFC 1123 label.
-    #[error("its name is no name: 1 to 63 lower-case letters, digits and '-'")]
+    /// The name is not an RFC 1123 label.
+    #[error("its name is invalid: use 1 to 63 lower-case letters, digits and '-'")]
     Name,
-    /// No root, too many, or one twice.
-    #[error("it must have 1 to {ROOTS_MAX} root keys, each once")]
+    /// There are no root keys, too many, or duplicates.
+    #[error("it must have 1 to {ROOTS_MAX} distinct root keys")]
     Roots,
-    /// The threshold is none or more than there are roots.
-    #[error("its threshold must lie between 1 and the number of its roots")]
+    /// The threshold is zero or exceeds the number of root keys.
+    #[error("its threshold must be between 1 and the number of its root keys")]
     Threshold,
-    /// Too many grants, or one key twice.
+    /// There are too many grants, or two for the same key.
     #[error("it may grant roles to at most {GRANTS_MAX} keys, each once")]
     Grants,
-    /// No partition or one of more than a year.
-    #[error("its longest partition must lie between 1 ms and {} days", PARTITION_MAX.as_secs() / 86_400)]
+    /// The longest planned partition is zero or more than a year.
+    #[error("its longest partition must be between 1 ms and {} days", PARTITION_MAX.as_secs() / 86_400)]
     Partition,
 }
 
-/// Why a genesis document was refused. Nothing was changed.
+/// The reason why a genesis document was rejected. No state was changed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum GenesisError {
-    /// No signed envelope.
+    /// The bytes are not a signed envelope.
     #[error(transparent)]
     Envelope(#[from] EnvelopeError),
-    /// The payload is not understood.
+    /// The payload could not be decoded.
     #[error(transparent)]
     Body(#[from] WireError),
-    /// Another mesh than the one that was expected.
+    /// The document defines a mesh other than the expected one.
     #[error(
         "this is the genesis of mesh {found}, but mesh {expected} was expected: the ticket or address belongs to another mesh"
     )]
     OtherMesh {
-        /// The mesh that was asked for.
+        /// The expected mesh ID.
         expected: MeshId,
-        /// The mesh whose genesis it is.
+        /// The mesh ID of the document.
         found: MeshId,
     },
-    /// What it says cannot hold.
+    /// The document's contents are invalid.
     #[error("the genesis document cannot be used: {0}")]
     Fault(#[from] GenesisFault),
-    /// Not signed by enough of its own roots.
+    /// The document is not validly signed by enough of its own root keys.
     #[error("the genesis document is refused: {0}")]
     Endorsement(#[from] EndorsementError),
 }
 
 impl Genesis {
-    /// Signs it with each of these keys. Whether they suffice is for [`Genesis::verify`].
+    /// Signs the document with each of the given keys. [`Genesis::verify`] checks whether they are
+    /// sufficient.
     pub fn sign(&self, roots: &[&SecretKey]) -> Vec<u8> {
-        Signed::new(Domain::Genesis, wire::encode(self), roots).encode()
+        SignedEnvelope::new(Domain::Genesis, wire::encode(self), roots).encode()
     }
 
-    /// Adds the signature of one more root to a document that may not have enough yet.
+    /// Adds another root key's signature to a document, which may still be below the threshold.
     pub fn cosign(document: &[u8], root: &SecretKey) -> Result<Vec<u8>, EnvelopeError> {
-        let mut signed = Signed::read(WHAT, document, GENESIS_BYTES_MAX, SIGNATURES_MAX)?;
+        let mut signed = SignedEnvelope::read(ERROR_SUBJECT, document, GENESIS_BYTES_MAX, SIGNATURES_MAX)?;
         let signature = root.sign(Domain::Genesis, &signed.payload);
         signed.add(SignedBy { key: root.public(), signature });
         Ok(signed.encode())
     }
 
-    /// Verifies a document, and that it is the expected mesh's where one is expected.
+    /// Verifies a document and, if `expected` is given, checks that it defines that mesh.
     ///
-    /// The id is the hash of the *payload*: the same genesis with one more signature
-    /// is the same mesh.
+    /// The mesh ID is the hash of the *payload*, so adding a signature does not change it.
     pub fn verify(
         document: &[u8],
         expected: Option<MeshId>,
         check: &dyn SignatureCheck,
     ) -> Result<(MeshId, Genesis), GenesisError> {
-        let signed = Signed::read(WHAT, document, GENESIS_BYTES_MAX, SIGNATURES_MAX)?;
+        let signed = SignedEnvelope::read(ERROR_SUBJECT, document, GENESIS_BYTES_MAX, SIGNATURES_MAX)?;
         let found = MeshId(Hash::of(&signed.payload).0);
         if let Some(expected) = expected.filter(|id| *id != found) {
             return Err(GenesisError::OtherMesh { expected, found });
         }
-        let genesis: Genesis = wire::decode_open(WHAT, &signed.payload, GENESIS_BYTES_MAX)?;
+        let genesis: Genesis = wire::decode_open(ERROR_SUBJECT, &signed.payload, GENESIS_BYTES_MAX)?;
         genesis.check()?;
-        signed.endorsed(Domain::Genesis, &genesis.roots, genesis.threshold, check)?;
+        signed.verify_root_signatures(Domain::Genesis, &genesis.roots, genesis.threshold, check)?;
         Ok((found, genesis))
     }
 
-    /// Whether a mesh can be built on it.
+    /// Validates the document's contents.
     pub fn check(&self) -> Result<(), GenesisFault> {
         if self.name.parse::<WorkloadName>().is_err() {
             return Err(GenesisFault::Name);
@@ -156,7 +156,7 @@ impl Genesis {
         Ok(())
     }
 
-    /// The longest partition that the mesh plans for.
+    /// Returns the longest partition that the mesh plans for.
     pub fn partition_max(&self) -> Duration {
         Duration::from_millis(self.partition_max_ms)
     }

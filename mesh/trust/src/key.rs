@@ -1,52 +1,52 @@
-//! Keys, what they sign, and how a signature is checked.
+//! Secret keys, signing domains and signature verification.
 
 use ed25519_dalek::{Signer, SigningKey, VerifyingKey};
 use orbweave_model::{NodeId, PublicKey, Signature};
 use std::fmt;
 use zeroize::Zeroizing;
 
-/// The type of a release statement inside its envelope.
+/// The DSSE payload type of a release statement.
 pub const RELEASE_PAYLOAD_TYPE: &str = "application/vnd.orbweave.release+cbor";
 
-/// An Ed25519 secret key: of a node, or of a principal (root, admission, publisher,
-/// operator). Wiped from memory when dropped; never printed.
+/// An Ed25519 secret key of a node or a principal (root, admission, publisher or operator). It is zeroed when
+/// dropped, and never printed.
 #[derive(Clone)]
 pub struct SecretKey(SigningKey);
 
 impl SecretKey {
-    /// The key of 32 random bytes, which the caller draws.
+    /// Creates a key from 32 random bytes supplied by the caller.
     pub fn from_bytes(bytes: [u8; 32]) -> Self {
         let bytes = Zeroizing::new(bytes);
         Self(SigningKey::from_bytes(&bytes))
     }
 
-    /// The 32 bytes, to be stored where only their owner reads them.
+    /// Returns the 32 secret bytes. Store them where only their owner can read them.
     pub fn to_bytes(&self) -> [u8; 32] {
         self.0.to_bytes()
     }
 
-    /// The same key for X25519.
-    pub(crate) fn scalar(&self) -> Zeroizing<[u8; 32]> {
+    /// Returns the corresponding X25519 secret key.
+    pub(crate) fn x25519_scalar(&self) -> Zeroizing<[u8; 32]> {
         Zeroizing::new(self.0.to_scalar_bytes())
     }
 
-    /// The public half.
+    /// Returns the public key.
     pub fn public(&self) -> PublicKey {
         PublicKey(self.0.verifying_key().to_bytes())
     }
 
-    /// The public half as the identity of a node.
+    /// Returns the public key as a node ID.
     pub fn node_id(&self) -> NodeId {
         self.public().into()
     }
 
-    /// Signs a message for one purpose: the signature holds in no other [`Domain`].
+    /// Signs a message. The signature is valid only in the given [`Domain`].
     pub fn sign(&self, domain: Domain, message: &[u8]) -> Signature {
         Signature(self.0.sign(&domain.signed_bytes(message)).to_bytes())
     }
 
-    /// A secret for another purpose, from which this key cannot be found: the MAC key
-    /// of the compiled cache, the stateless-reset key. One purpose, one text.
+    /// Derives a secret for another purpose, such as the compile cache's MAC key or the stateless reset key.
+    /// The result does not reveal this key. Each purpose must use a distinct string.
     pub fn derive(&self, purpose: &str) -> [u8; 32] {
         let bytes = Zeroizing::new(self.0.to_bytes());
         blake3::derive_key(&format!("orbweave v1 derived key: {purpose}"), bytes.as_slice())
@@ -59,28 +59,27 @@ impl fmt::Debug for SecretKey {
     }
 }
 
-/// What a signature is for. Each purpose signs a prefix of its own before the
-/// message, so that a signature made for one is worth nothing in another.
+/// The purpose of a signature. Each domain prepends its own prefix to the message, so that a signature from
+/// one domain is invalid in all others.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Domain {
-    /// The first document of a mesh, by its roots.
+    /// A genesis document, signed by its root keys.
     Genesis,
-    /// A delegation or revocation, by the roots.
+    /// A delegation or revocation, signed by the root keys.
     TrustDocument,
-    /// A node's certificate, by an admission key.
+    /// A node certificate, signed by an admission key.
     Certificate,
-    /// A record of the shared state, by its author.
+    /// A replicated record, signed by its author.
     Record,
-    /// A release statement, by its publisher: DSSE's own pre-authentication encoding,
-    /// so that standard tools can check it.
+    /// A release statement, signed by its publisher. Uses DSSE's pre-authentication encoding, so that
+    /// standard tools can verify it.
     Release,
 }
 
 impl Domain {
-    /// The bytes that are signed: the prefix, then the message. No prefix begins with
-    /// another (each text ends in the only zero byte it has, and DSSE's begins unlike
-    /// them), so no message can be read in two domains. TLS and Noise, which a node's
-    /// key signs too, begin unlike any of them.
+    /// Returns the bytes to sign: the domain's prefix, followed by the message. No prefix starts with another
+    /// (each ends in its only zero byte, and DSSE's starts differently), so no message is valid in two
+    /// domains. The TLS and Noise messages that a node's key also signs start differently from all of them.
     pub fn signed_bytes(self, message: &[u8]) -> Vec<u8> {
         let prefix: &[u8] = match self {
             Self::Genesis => b"orbweave/v1/genesis\0",
@@ -93,7 +92,8 @@ impl Domain {
     }
 }
 
-/// The bytes that are signed: `DSSEv1 SP len(type) SP type SP len(body) SP body`.
+/// Returns DSSE's pre-authentication encoding, which is the input to the signature:
+/// `DSSEv1 SP len(type) SP type SP len(body) SP body`.
 fn pre_authentication(payload_type: &str, body: &[u8]) -> Vec<u8> {
     let mut bytes = format!("DSSEv1 {} {payload_type} {} ", payload_type.len(), body.len()).into_bytes();
     bytes.extend_from_slice(body);
@@ -121,15 +121,13 @@ impl Strict {
     }
 }
 
-/// Checks signatures. A pure function: the same arguments, the same answer, so that a
-/// simulator may remember it.
+/// Verifies signatures. Implementations must be pure functions, so that a simulator can cache the results.
 pub trait SignatureCheck {
-    /// Whether `signature` is that of `key` over `message` in `domain`.
+    /// Returns whether `signature` is a valid signature by `key` over `message` in `domain`.
     fn check(&self, key: &PublicKey, domain: Domain, message: &[u8], signature: &Signature) -> bool;
 }
 
-/// The check that counts: Ed25519 without weak keys and without malleable signatures
-/// (`verify_strict`).
+/// The production signature check: Ed25519 that rejects weak keys and malleable signatures (`verify_strict`).
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Strict;
 

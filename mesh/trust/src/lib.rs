@@ -1,17 +1,16 @@
-//! Who may do what in a mesh, and which bytes may run: keys, genesis, trust
-//! documents, certificates, join tickets and signed releases.
+//! Authorisation and code signing for a mesh: keys, the genesis document, trust documents, certificates, join
+//! tickets and signed releases.
 //!
-//! The contract of this crate:
-//! - It is sans-IO. Time is an argument, randomness comes in as bytes, keys come in
-//!   as bytes. Checking a signature is a pure function behind [`SignatureCheck`], so
-//!   that a simulator may remember its results.
-//! - Whatever is signed is stored, hashed and forwarded as the bytes that arrived.
-//!   An envelope has one encoding only; the payload inside may carry keys of a newer
-//!   version, which are kept and stay under the signature.
-//! - Every decoder is bounded and never panics, whatever the bytes.
-//! - A [`Release`] exists only if it was verified here, and a [`Component`] exists
-//!   only if its bytes are those of a verified release. Whatever compiles or runs
-//!   takes a [`Component`], so nothing unverified ever runs.
+//! This crate guarantees the following:
+//! - It is sans-IO. Time is an argument, and randomness and keys are passed in as bytes. Signature
+//!   verification is a pure function behind [`SignatureCheck`], so that a simulator can cache its results.
+//! - Signed data is stored, hashed and forwarded exactly as received. An envelope has only one valid
+//!   encoding. Its payload may contain fields from a newer version, which are preserved and covered by the
+//!   signature.
+//! - Every decoder limits its input size and never panics, on any input.
+//! - A [`Release`] can only be obtained by verification, and a [`Component`] only from bytes that match a
+//!   verified release. All code that compiles or runs WebAssembly takes a [`Component`], so unverified code
+//!   never runs.
 //!
 //! ```
 //! use orbweave_model::{Wall, limit};
@@ -21,7 +20,7 @@
 //!     (SecretKey::from_bytes([1; 32]), SecretKey::from_bytes([2; 32]), SecretKey::from_bytes([3; 32]));
 //! let now = Wall(1_800_000_000_000);
 //!
-//! // A mesh begins with a genesis document; its hash is the mesh's id.
+//! // A genesis document defines a mesh. Its hash is the mesh ID.
 //! let genesis = Genesis {
 //!     name: "fleet".into(),
 //!     roots: vec![root.public()],
@@ -35,7 +34,7 @@
 //! let (mesh, genesis) = Genesis::verify(&document, None, &Strict)?;
 //! let authority = Authority::new(mesh, genesis);
 //!
-//! // Who holds the admission key lets a node in, for at least two longest partitions.
+//! // The admission key admits a node for at least twice the longest planned partition.
 //! let draft = Certificate::draft(&authority, node.node_id(), "a", admission.public(), now, None, 1)?;
 //! let certificate = Certificate::verify(&draft.issue(&admission), &authority, now, &Strict)?;
 //! assert_eq!(certificate.node, node.node_id());

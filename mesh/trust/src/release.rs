@@ -1,4 +1,4 @@
-//! Releases: what a publisher says about a component, and when a node believes it.
+//! Releases: a publisher's signed statement about a component, and its verification.
 
 pub(crate) mod dsse;
 pub(crate) mod rollback;
@@ -16,22 +16,22 @@ use rollback::{RollbackError, RollbackGuard};
 use serde::Serialize;
 use std::sync::Arc;
 
-/// A name, a version or an interface in a release.
+/// Maximum length of a name, version or interface in a release, in bytes.
 pub const RELEASE_TEXT_BYTES_MAX: usize = 128;
-/// Imports, and exports, of one release.
+/// Maximum number of imports, and of exports, in one release.
 pub const INTERFACES_MAX: usize = 128;
 
-const WHAT: &str = "the release statement";
+const ERROR_SUBJECT: &str = "the release statement";
 
-/// What a publisher says about a component.
+/// A publisher's statement about a component.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode, Serialize)]
 #[cbor(map)]
 #[serde(rename_all = "camelCase")]
 pub struct ReleaseStatement {
-    /// The component's name; sequences are counted for each name of a publisher.
+    /// The component's name. Sequence numbers are tracked per publisher and name.
     #[n(0)]
     pub name: String,
-    /// The version, for people: what orders releases is the sequence.
+    /// The human-readable version. Releases are ordered by `sequence`, not by version.
     #[n(1)]
     pub version: String,
     /// The BLAKE3 hash of the component, by which it is fetched.
@@ -45,80 +45,80 @@ pub struct ReleaseStatement {
     /// The component's length in bytes.
     #[n(4)]
     pub size: u64,
-    /// The interfaces that it imports.
+    /// The interfaces that the component imports.
     #[n(5)]
     pub imports: Vec<String>,
-    /// The interfaces that it exports.
+    /// The interfaces that the component exports.
     #[n(6)]
     pub exports: Vec<String>,
-    /// The key that signs.
+    /// The key that signs the release.
     #[n(7)]
     pub publisher: PublicKey,
-    /// The first moment at which it may be admitted.
+    /// Start of the period in which the release may be admitted, inclusive.
     #[n(8)]
     pub not_before: Wall,
-    /// The first moment at which it may no longer be admitted.
+    /// End of the period in which the release may be admitted, exclusive.
     #[n(9)]
     pub expires: Wall,
-    /// Never decreases from release to release: a node refuses to go back.
+    /// Sequence number, which must not decrease between releases. Nodes reject a lower one as a rollback.
     #[n(10)]
     pub sequence: u64,
-    /// The one mesh that it is for, or any.
+    /// The mesh to which the release is restricted, or `None` for any mesh.
     #[n(11)]
     pub mesh: Option<MeshId>,
 }
 
-/// Why a statement, though signed, says nothing that could be used.
+/// The reason why the contents of a release statement are invalid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum StatementFault {
-    /// Name, version, import or export is empty, too long or has control characters.
+    /// A name, version, import or export is empty, too long, or contains control characters.
     #[error("its {0} must be 1 to {RELEASE_TEXT_BYTES_MAX} bytes of printable text")]
     Text(&'static str),
     /// Too many imports or exports.
     #[error("it names more than {INTERFACES_MAX} {0}")]
     TooMany(&'static str),
-    /// No component is empty, and none is larger than a node takes.
+    /// The component is empty or exceeds the size limit.
     #[error("its component must have 1 to {} bytes", limit::COMPONENT_BYTES_MAX)]
     Size,
-    /// It expires before it begins.
-    #[error("it expires before it begins")]
+    /// The release does not expire after the start of its validity.
+    #[error("it expires before it becomes valid")]
     Times,
 }
 
-/// Why a release was refused. Nothing was changed, and its component must not run.
+/// The reason why a release was rejected. No state was changed, and its component must not run.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ReleaseError {
-    /// The envelope is not what a release travels in, or was altered.
+    /// The bytes are not a release envelope, or were altered.
     #[error("the release is malformed: {0}")]
     Malformed(#[source] WireError),
-    /// The envelope holds something else than a release.
+    /// The envelope's payload is not a release statement.
     #[error("the release is malformed: its envelope holds {found:?}, not {RELEASE_PAYLOAD_TYPE:?}")]
     OtherType {
-        /// The type that it names, shortened.
+        /// The envelope's payload type, truncated.
         found: String,
     },
-    /// More than the one signature that a release has.
-    #[error("the release is malformed: it carries {count} signatures, and a release has one")]
+    /// The envelope has more than one signature.
+    #[error("the release is malformed: it has {count} signatures, but must have exactly one")]
     TooManySignatures {
-        /// How many there are.
+        /// Number of signatures in the envelope.
         count: usize,
     },
-    /// What it says cannot be used.
+    /// The statement's contents are invalid.
     #[error("the release is malformed: {0}")]
     Fault(#[from] StatementFault),
-    /// Nobody signed it.
-    #[error("the release is unsigned: sign it with `orbweave sign` and a publisher key that the mesh knows")]
+    /// The release has no signature.
+    #[error("the release is unsigned: sign it with `orbweave sign` and a publisher key that the mesh trusts")]
     Unsigned,
-    /// Another key signed than the publisher that it names.
+    /// The release is signed by a key other than its stated publisher.
     #[error(
         "the release of {name} is wrongly signed: it names {publisher} as its publisher but is signed by {signer}"
     )]
     WrongSigner {
         /// The release's name.
         name: String,
-        /// Who should have signed.
+        /// The publisher named in the release.
         publisher: PublicKey,
-        /// Who signed.
+        /// The key that signed the release.
         signer: PublicKey,
     },
     /// The signature does not match.
@@ -128,30 +128,31 @@ pub enum ReleaseError {
     BadSignature {
         /// The release's name.
         name: String,
-        /// Whose signature it should be.
+        /// The publisher whose signature failed to verify.
         publisher: PublicKey,
     },
-    /// It is for another mesh.
+    /// The release is restricted to another mesh.
     #[error("the release of {name} is for mesh {found}, but this is mesh {expected}")]
     OtherMesh {
         /// The release's name.
         name: String,
-        /// This mesh.
+        /// The ID of this mesh.
         expected: MeshId,
-        /// The mesh that it is for.
+        /// The mesh ID in the release.
         found: MeshId,
     },
     /// The publisher is revoked.
-    #[error("the publisher {publisher} of {name} is revoked: nothing of it runs in this mesh")]
+    #[error("the publisher {publisher} of {name} is revoked: none of its releases run in this mesh")]
     Revoked {
         /// The release's name.
         name: String,
         /// The publisher.
         publisher: PublicKey,
     },
-    /// The publisher is not known to this mesh, or may not publish (any more).
+    /// The publisher never had the `publish` role in this mesh, or its delegation has expired.
     #[error(
-        "the publisher {publisher} of {name} is not trusted: this mesh gives it no right to publish (or no longer); let the roots delegate it"
+        "the publisher {publisher} of {name} is not trusted: it has no current right to publish in this \
+         mesh; have the root keys delegate that right"
     )]
     UntrustedPublisher {
         /// The release's name.
@@ -159,39 +160,44 @@ pub enum ReleaseError {
         /// The publisher.
         publisher: PublicKey,
     },
-    /// Its time has not come.
-    #[error("the release of {name} is not yet valid: it begins at {not_before}, and it is {now} UTC")]
+    /// The release is not valid yet.
+    #[error(
+        "the release of {name} is not yet valid: its validity starts at {not_before}, and it is {now} UTC"
+    )]
     NotYetValid {
         /// The release's name.
         name: String,
-        /// When it begins.
+        /// Start of the validity period.
         not_before: Wall,
-        /// When it was looked at.
+        /// The time of the verification.
         now: Wall,
     },
-    /// Its time is over.
-    #[error("the release of {name} has expired: it ended at {expires}, and it is {now} UTC; sign it again")]
+    /// The release has expired.
+    #[error(
+        "the release of {name} has expired: its validity ended at {expires}, and it is {now} UTC; sign it \
+         again"
+    )]
     Expired {
         /// The release's name.
         name: String,
-        /// When it ended.
+        /// End of the validity period.
         expires: Wall,
-        /// When it was looked at.
+        /// The time of the verification.
         now: Wall,
     },
-    /// A later release was taken in before.
+    /// The rollback guard rejected the release, usually because a later one was already admitted.
     #[error("the release of {name} is refused: {fault}")]
     Rollback {
         /// The release's name.
         name: String,
-        /// The sequence numbers.
+        /// The rollback guard's error.
         #[source]
         fault: RollbackError,
     },
 }
 
-/// A release that was verified. There is no other way to make one than
-/// [`Release::verify`] and [`Release::verify_for_resume`]. Cheap to clone.
+/// A verified release. It can only be created by [`Release::verify`] and [`Release::verify_for_resume`].
+/// Cheap to clone.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Release(Arc<Inner>);
 
@@ -202,14 +208,14 @@ struct Inner {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Expiry {
-    Judged,
+enum ExpiryCheck {
+    Enforced,
     Skipped,
 }
 
 impl ReleaseStatement {
-    /// Signs it as it is: the bytes of the envelope. `publisher` must be the key that
-    /// the statement names; if it is not, the result verifies nowhere.
+    /// Signs the statement without validating it, and returns the encoded envelope. `publisher` must be the
+    /// key that the statement names, or the result fails verification.
     pub fn sign(&self, publisher: &SecretKey) -> Vec<u8> {
         let payload = wire::encode(self);
         let signature = publisher.sign(Domain::Release, &payload);
@@ -217,7 +223,7 @@ impl ReleaseStatement {
         wire::encode(&Envelope { payload_type: RELEASE_PAYLOAD_TYPE.to_owned(), payload, signatures })
     }
 
-    /// An envelope without a signature, which every node refuses: for drills and tests.
+    /// Returns an envelope without a signature, which every node rejects. For drills and tests.
     pub fn unsigned(&self) -> Vec<u8> {
         let payload = wire::encode(self);
         wire::encode(&Envelope {
@@ -227,7 +233,7 @@ impl ReleaseStatement {
         })
     }
 
-    /// Whether it can be used.
+    /// Validates the statement's contents.
     pub fn check(&self) -> Result<(), StatementFault> {
         let lists = [("imports", &self.imports), ("exports", &self.exports)];
         for (what, list) in lists {
@@ -235,9 +241,9 @@ impl ReleaseStatement {
                 return Err(StatementFault::TooMany(what));
             }
         }
-        let words = [("name", &self.name), ("version", &self.version)];
+        let fields = [("name", &self.name), ("version", &self.version)];
         let entries = lists.into_iter().flat_map(|(what, list)| list.iter().map(move |text| (what, text)));
-        for (what, text) in words.into_iter().chain(entries) {
+        for (what, text) in fields.into_iter().chain(entries) {
             if !text::is_printable(text, RELEASE_TEXT_BYTES_MAX) {
                 return Err(StatementFault::Text(what));
             }
@@ -250,8 +256,8 @@ impl ReleaseStatement {
 }
 
 impl Release {
-    /// Verifies a release that is to be admitted. What it changes is for the caller:
-    /// [`RollbackGuard::note`], once the release is admitted.
+    /// Verifies a release for admission. Does not update `guard`: call [`RollbackGuard::note`] once the
+    /// release is admitted.
     pub fn verify(
         bytes: &[u8],
         authority: &Authority,
@@ -259,12 +265,11 @@ impl Release {
         now: Wall,
         check: &dyn SignatureCheck,
     ) -> Result<Release, ReleaseError> {
-        Self::judge(bytes, authority, guard, now, check, Expiry::Judged)
+        Self::verify_with(bytes, authority, guard, now, check, ExpiryCheck::Enforced)
     }
 
-    /// Verifies a release that was admitted before, after a cold restart: as
-    /// [`Release::verify`], but neither its own end nor that of its publisher's
-    /// delegation counts. A known revocation does.
+    /// Verifies a previously admitted release after a cold restart. Like [`Release::verify`], but ignores the
+    /// expiry of the release and of its publisher's delegation. Known revocations still apply.
     pub fn verify_for_resume(
         bytes: &[u8],
         authority: &Authority,
@@ -272,18 +277,18 @@ impl Release {
         now: Wall,
         check: &dyn SignatureCheck,
     ) -> Result<Release, ReleaseError> {
-        Self::judge(bytes, authority, guard, now, check, Expiry::Skipped)
+        Self::verify_with(bytes, authority, guard, now, check, ExpiryCheck::Skipped)
     }
 
-    fn judge(
+    fn verify_with(
         bytes: &[u8],
         authority: &Authority,
         guard: &RollbackGuard,
         now: Wall,
         check: &dyn SignatureCheck,
-        expiry: Expiry,
+        expiry: ExpiryCheck,
     ) -> Result<Release, ReleaseError> {
-        let statement = authentic(bytes, check)?;
+        let statement = read_signed_statement(bytes, check)?;
         let ReleaseStatement { publisher, not_before, expires, .. } = statement;
         let name = || statement.name.clone();
         let expected = authority.mesh();
@@ -294,8 +299,8 @@ impl Release {
             return Err(ReleaseError::Revoked { name: name(), publisher });
         }
         let trusted = match expiry {
-            Expiry::Judged => authority.may(&publisher, Roles::PUBLISH, now),
-            Expiry::Skipped => authority.was_entrusted(&publisher, Roles::PUBLISH),
+            ExpiryCheck::Enforced => authority.may(&publisher, Roles::PUBLISH, now),
+            ExpiryCheck::Skipped => authority.was_entrusted(&publisher, Roles::PUBLISH),
         };
         if !trusted {
             return Err(ReleaseError::UntrustedPublisher { name: name(), publisher });
@@ -303,7 +308,7 @@ impl Release {
         if now < not_before {
             return Err(ReleaseError::NotYetValid { name: name(), not_before, now });
         }
-        if expires <= now && expiry == Expiry::Judged {
+        if expires <= now && expiry == ExpiryCheck::Enforced {
             return Err(ReleaseError::Expired { name: name(), expires, now });
         }
         guard
@@ -312,27 +317,28 @@ impl Release {
         Ok(Self(Arc::new(Inner { statement, bytes: bytes.to_vec() })))
     }
 
-    /// What a release says, if the publisher that it names signed it, whoever that is: for
-    /// people and for checks before a release is sent. It proves nothing of the right to
-    /// publish, so nothing runs because of it.
+    /// Returns a release's statement if its stated publisher signed it, whether or not that publisher is
+    /// trusted. For display, and for checks before a release is submitted. The result does not authorise
+    /// running the component.
     pub fn read(bytes: &[u8], check: &dyn SignatureCheck) -> Result<ReleaseStatement, ReleaseError> {
-        authentic(bytes, check)
+        read_signed_statement(bytes, check)
     }
 
-    /// What the publisher says.
+    /// Returns the publisher's statement.
     pub fn statement(&self) -> &ReleaseStatement {
         &self.0.statement
     }
 
-    /// The envelope as it arrived: what is stored and forwarded.
+    /// Returns the envelope as received, which is the form that is stored and forwarded.
     pub fn bytes(&self) -> &[u8] {
         &self.0.bytes
     }
 }
 
-/// The statement, if it can be used and its publisher signed it, whoever that is.
-fn authentic(bytes: &[u8], check: &dyn SignatureCheck) -> Result<ReleaseStatement, ReleaseError> {
-    let (envelope, by) = Envelope::read(bytes).map_err(|fault| match fault {
+/// Decodes and validates a statement, and checks that its stated publisher signed it. Does not check that the
+/// publisher is trusted.
+fn read_signed_statement(bytes: &[u8], check: &dyn SignatureCheck) -> Result<ReleaseStatement, ReleaseError> {
+    let (envelope, signed_by) = Envelope::read(bytes).map_err(|fault| match fault {
         EnvelopeError::Wire(fault) => ReleaseError::Malformed(fault),
         EnvelopeError::Unsigned { .. } => ReleaseError::Unsigned,
         EnvelopeError::TooManySignatures { count, .. } => ReleaseError::TooManySignatures { count },
@@ -341,14 +347,15 @@ fn authentic(bytes: &[u8], check: &dyn SignatureCheck) -> Result<ReleaseStatemen
     if envelope.payload_type != RELEASE_PAYLOAD_TYPE {
         return Err(ReleaseError::OtherType { found: envelope.payload_type.chars().take(80).collect() });
     }
-    let statement: ReleaseStatement = wire::decode_open(WHAT, &envelope.payload, limit::RELEASE_BYTES_MAX)
-        .map_err(ReleaseError::Malformed)?;
+    let statement: ReleaseStatement =
+        wire::decode_open(ERROR_SUBJECT, &envelope.payload, limit::RELEASE_BYTES_MAX)
+            .map_err(ReleaseError::Malformed)?;
     statement.check()?;
     let publisher = statement.publisher;
-    if by.key != publisher {
-        return Err(ReleaseError::WrongSigner { name: statement.name, publisher, signer: by.key });
+    if signed_by.key != publisher {
+        return Err(ReleaseError::WrongSigner { name: statement.name, publisher, signer: signed_by.key });
     }
-    if !check.check(&publisher, Domain::Release, &envelope.payload, &by.signature) {
+    if !check.check(&publisher, Domain::Release, &envelope.payload, &signed_by.signature) {
         return Err(ReleaseError::BadSignature { name: statement.name, publisher });
     }
     Ok(statement)

@@ -1,4 +1,4 @@
-//! What a principal's key may do.
+//! Roles: the permissions of a principal's key.
 
 use minicbor::{Decode, Encode};
 use orbweave_model::PublicKey;
@@ -7,14 +7,14 @@ use std::fmt;
 use std::ops::BitOr;
 use std::str::FromStr;
 
-/// A set of roles. Bits that this version does not know are kept and grant nothing.
+/// A set of roles. Unknown bits are preserved and grant nothing.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Encode, Decode)]
 #[cbor(transparent)]
 pub struct Roles(#[n(0)] u32);
 
-/// A text names no role.
+/// The error returned when a string is not a valid role name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is no role: the roles are admit, publish and operate, several joined by ','")]
+#[error("{0:?} is not a role: use admit, publish or operate, or several separated by ','")]
 pub struct RoleError(String);
 
 impl Roles {
@@ -26,23 +26,23 @@ impl Roles {
     pub const PUBLISH: Self = Self(1 << 1);
     /// May write workloads.
     pub const OPERATE: Self = Self(1 << 2);
-    /// Every role there is.
+    /// All roles.
     pub const ALL: Self = Self(0b111);
 
     const NAMES: [(Self, &'static str); 3] =
         [(Self::ADMIT, "admit"), (Self::PUBLISH, "publish"), (Self::OPERATE, "operate")];
 
-    /// Whether all of `roles` are among them.
+    /// Returns whether this set contains all of `roles`.
     pub const fn contains(self, roles: Self) -> bool {
         self.0 & roles.0 == roles.0
     }
 
-    /// Whether there is none.
+    /// Returns whether the set is empty.
     pub const fn is_empty(self) -> bool {
         self.0 == 0
     }
 
-    /// The bits as they travel.
+    /// Returns the bits used in the wire format.
     pub const fn bits(self) -> u32 {
         self.0
     }
@@ -96,14 +96,14 @@ impl Serialize for Roles {
     }
 }
 
-/// A key and what it may do from the first day of the mesh on.
+/// A key and the roles that the genesis document grants to it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode, Serialize)]
 #[cbor(map)]
 pub struct Grant {
-    /// Whose roles.
+    /// The key that receives the roles.
     #[n(0)]
     pub key: PublicKey,
-    /// The roles.
+    /// The granted roles.
     #[n(1)]
     pub roles: Roles,
 }

@@ -1,5 +1,5 @@
-//! Bytes that one node alone can read: HPKE (RFC 9180) with X25519, HKDF-SHA256 and ChaCha20-Poly1305. The X25519 key is
-//! the Montgomery form of the node's own, so that its id is all that a sender needs.
+//! Encryption to a single node: HPKE (RFC 9180) with X25519, HKDF-SHA256 and ChaCha20-Poly1305. The X25519
+//! key is the Montgomery form of the node's own key, so a sender needs only the node ID.
 
 use crate::key::SecretKey;
 use ed25519_dalek::VerifyingKey;
@@ -13,10 +13,11 @@ use rand_chacha::rand_core::SeedableRng;
 use zeroize::Zeroizing;
 
 const INFO: &[u8] = b"orbweave/v1/sealed";
-/// The sender's ephemeral key, which comes first.
+/// Length of the sender's ephemeral key, which precedes the ciphertext.
 const ENCAPSULATED_BYTES: usize = 32;
 
-/// Seals bytes to a node, with a seed that the caller draws anew each time. None if the id is no usable key.
+/// Encrypts bytes to a node. `seed` must be freshly random for every call. Returns `None` if the node ID is
+/// not a usable key.
 pub fn seal(to: NodeId, plain: &[u8], seed: [u8; 32]) -> Option<Vec<u8>> {
     let key = VerifyingKey::from_bytes(&to.0).ok()?.to_montgomery();
     let key = Deserializable::from_bytes(key.as_bytes()).ok()?;
@@ -28,11 +29,12 @@ pub fn seal(to: NodeId, plain: &[u8], seed: [u8; 32]) -> Option<Vec<u8>> {
 }
 
 impl SecretKey {
-    /// What was [sealed](seal) to this key, unless it was altered. Anybody may have sealed it.
+    /// Decrypts bytes that were [sealed](seal) to this key, or returns `None` if decryption fails, as it does
+    /// for altered bytes. The sender is not authenticated.
     pub fn unseal(&self, sealed: &[u8]) -> Option<Zeroizing<Vec<u8>>> {
         let (encapsulated, sealed) = sealed.split_at_checked(ENCAPSULATED_BYTES)?;
         let encapsulated = Deserializable::from_bytes(encapsulated).ok()?;
-        let key = Deserializable::from_bytes(self.scalar().as_slice()).ok()?;
+        let key = Deserializable::from_bytes(self.x25519_scalar().as_slice()).ok()?;
         let plain =
             hpke::single_shot_open::<Aead, Kdf, Kem>(&OpModeR::Base, &key, &encapsulated, INFO, sealed, &[]);
         plain.ok().map(Zeroizing::new)
@@ -44,7 +46,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_its_recipient_opens_what_is_sealed_and_only_unaltered() {
+    fn only_the_recipient_can_unseal_and_only_unaltered_bytes() {
         let (key, other) = (SecretKey::from_bytes([1; 32]), SecretKey::from_bytes([2; 32]));
         let sealed = seal(key.node_id(), b"battery", [3; 32]).unwrap();
         assert_eq!(key.unseal(&sealed).unwrap().as_slice(), b"battery");

@@ -1,4 +1,4 @@
-//! Join tickets: what a joiner is given, by mouth, mail or QR code.
+//! Join tickets, which are passed to a joining node out of band, for example by mail or QR code.
 
 use data_encoding::BASE32_NOPAD;
 use minicbor::{Decode, Encode};
@@ -8,64 +8,65 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::str::FromStr;
 
-/// A ticket as text.
+/// Maximum length of a ticket's text form.
 pub const TICKET_TEXT_BYTES_MAX: usize = 2_048;
 
 const PREFIX: &str = "ow1";
 const CHECKSUM_BYTES: usize = 8;
-const WHAT: &str = "the ticket";
+const ERROR_SUBJECT: &str = "the ticket";
 
-/// Where to join, how to recognise the mesh, and the secret that lets one in.
+/// The data needed to join a mesh: where to connect, the mesh ID, and a secret token.
 ///
-/// As text it is `ow1` and base32 in lower case of its CBOR and a checksum, so that a
-/// slip of a copy is told apart from a ticket that is refused. It is not signed: the
-/// joiner recognises the issuer by its key on the link and the mesh by its id, and the
-/// token is worth something to its issuer only.
+/// The text form is `ow1` followed by the lower-case base32 of the CBOR encoding and a checksum, which
+/// distinguishes a copying error from a rejected ticket. A ticket is not signed: the joining node
+/// authenticates the issuer by its key on the link and the mesh by its ID, and only the issuer accepts the
+/// token.
 #[derive(Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
 pub struct Ticket {
-    /// The mesh.
+    /// The ID of the mesh to join.
     #[n(0)]
     pub mesh: MeshId,
-    /// The node that gave it out and takes it back.
+    /// The node that issued the ticket and redeems it.
     #[n(1)]
     pub issuer: NodeId,
-    /// Where that node is.
+    /// The issuer's addresses.
     #[n(2)]
     pub addresses: Vec<SocketAddr>,
-    /// The secret: whoever has it may join.
+    /// The secret token. Any node that has it may join.
     #[n(3)]
     #[cbor(with = "minicbor::bytes")]
     pub token: [u8; 32],
-    /// The first moment at which it is refused.
+    /// End of the validity period, exclusive.
     #[n(4)]
     pub expires: Wall,
-    /// How many nodes may join with it.
+    /// Maximum number of nodes that may join with the ticket.
     #[n(5)]
     pub uses: u32,
 }
 
-/// Why a text is no ticket.
+/// The reason why a string is not a valid ticket.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TicketTextError {
-    /// It does not begin as one.
-    #[error("this is no ticket: a ticket begins with \"{PREFIX}\"")]
+    /// The string does not start with the ticket prefix.
+    #[error("this is not a ticket: a ticket starts with \"{PREFIX}\"")]
     Prefix,
-    /// It is longer than any ticket.
-    #[error("this is no ticket: it is longer than {TICKET_TEXT_BYTES_MAX} characters")]
+    /// The string exceeds the maximum length.
+    #[error("this is not a ticket: it is longer than {TICKET_TEXT_BYTES_MAX} characters")]
     TooLong,
-    /// It has a character that no ticket has, or was cut.
+    /// The string contains an invalid character or is truncated.
     #[error(
-        "the ticket is damaged (a character that no ticket has, or an end that is missing): copy it again, whole and in lower case"
+        "the ticket is damaged (it has an invalid character or is truncated): copy it again, in full and in \
+         lower case"
     )]
     Alphabet,
-    /// Its checksum does not match.
-    #[error("the ticket is damaged (its checksum does not match): copy it again, whole")]
+    /// The checksum does not match.
+    #[error("the ticket is damaged (its checksum does not match): copy it again, in full")]
     Checksum,
-    /// Its checksum matches, but what it says is not understood.
-    #[error("the ticket is of a version that this program does not read: {0}")]
+    /// The checksum matches, but the contents could not be decoded.
+    #[error("the ticket has a format that this version cannot read: {0}")]
     Body(#[from] WireError),
-    /// It has more addresses than one may have.
+    /// The ticket has too many addresses.
     #[error("the ticket names more than {} addresses", limit::ADDRESSES_MAX)]
     TooManyAddresses,
 }
@@ -105,19 +106,19 @@ impl FromStr for Ticket {
         if text.len() > TICKET_TEXT_BYTES_MAX {
             return Err(TicketTextError::TooLong);
         }
-        let letters = text.strip_prefix(PREFIX).ok_or(TicketTextError::Prefix)?;
-        // One text a ticket: capitals would be a second one.
-        if letters.bytes().any(|b| b.is_ascii_uppercase()) {
+        let encoded = text.strip_prefix(PREFIX).ok_or(TicketTextError::Prefix)?;
+        // Reject upper case, so that each ticket has exactly one text form.
+        if encoded.bytes().any(|b| b.is_ascii_uppercase()) {
             return Err(TicketTextError::Alphabet);
         }
         let bytes = BASE32_NOPAD
-            .decode(letters.to_ascii_uppercase().as_bytes())
+            .decode(encoded.to_ascii_uppercase().as_bytes())
             .map_err(|_| TicketTextError::Alphabet)?;
         let (body, sum) = bytes.split_last_chunk::<CHECKSUM_BYTES>().ok_or(TicketTextError::Checksum)?;
         if checksum(body) != *sum {
             return Err(TicketTextError::Checksum);
         }
-        let ticket: Self = wire::decode_exact(WHAT, body, TICKET_TEXT_BYTES_MAX)?;
+        let ticket: Self = wire::decode_exact(ERROR_SUBJECT, body, TICKET_TEXT_BYTES_MAX)?;
         if ticket.addresses.len() > limit::ADDRESSES_MAX {
             return Err(TicketTextError::TooManyAddresses);
         }

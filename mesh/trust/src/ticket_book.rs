@@ -1,48 +1,48 @@
-//! What the issuer of tickets remembers: hashes of tokens, and who used them.
+//! The issuer's record of join tickets: their token hashes, and the nodes that used them.
 
 use minicbor::{Decode, Encode};
 use orbweave_model::wire::{self, WireError};
 use orbweave_model::{Hash, NodeId, Wall};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Tickets of one issuer that have not been pruned.
+/// Maximum number of unpruned tickets per issuer.
 pub const TICKETS_MAX: usize = 256;
-/// Nodes that may join with one ticket.
+/// Maximum number of nodes that may join with one ticket.
 pub const TICKET_USES_MAX: u32 = 1_024;
-/// A book as bytes.
+/// Maximum size of an encoded [`TicketBook`].
 pub const TICKET_BOOK_BYTES_MAX: usize = 16 * 1024 * 1024;
 
-/// Why a ticket was not issued or not taken. Nothing was changed.
+/// The reason why a ticket could not be issued or redeemed. No state was changed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TicketError {
-    /// Never issued here, or expired and pruned.
+    /// The ticket was not issued by this node, or has expired and been pruned.
     #[error("this node did not issue this ticket, or it expired long ago: ask for a new one")]
     Unknown,
-    /// Its time is over.
+    /// The ticket has expired.
     #[error("the ticket has expired: ask for a new one")]
     Expired,
-    /// As many nodes have joined with it as may.
-    #[error("the ticket has been used by all the {uses} nodes that it was made for: ask for a new one")]
+    /// The maximum number of nodes has already joined with the ticket.
+    #[error("the ticket has been used by all {uses} nodes that it allows: ask for a new one")]
     UsedUp {
-        /// How many may use it.
+        /// Maximum number of nodes that may use the ticket.
         uses: u32,
     },
-    /// A ticket for none, or for too many.
+    /// The requested number of uses is zero or too large.
     #[error("a ticket is for 1 to {TICKET_USES_MAX} nodes, not for {uses}")]
     Uses {
-        /// How many were asked for.
+        /// The requested number of uses.
         uses: u32,
     },
-    /// Too many live tickets.
-    #[error("this node has {TICKETS_MAX} tickets that have not expired: wait until some have")]
+    /// There are too many unexpired tickets.
+    #[error("this node already has {TICKETS_MAX} unexpired tickets: wait until some expire")]
     TooMany,
-    /// A ticket with this secret exists: the caller's randomness is broken.
+    /// A ticket with this token already exists, so the caller's randomness is broken.
     #[error("a ticket with this token exists already: the token was not random")]
     Repeated,
 }
 
-/// The tickets of one issuer: its persistent state. It keeps no token, only the hash of
-/// each, so that who reads it can join nothing.
+/// The persistent state of one issuer's tickets. It stores only the hash of each token, so reading it does
+/// not allow joining the mesh.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct TicketBook(BTreeMap<Hash, Entry>);
 
@@ -53,12 +53,12 @@ struct Entry {
     nodes: BTreeSet<NodeId>,
 }
 
-/// An entry as it is stored, and the book as a list of them in the order of their hashes.
+/// The stored form of an entry. A book is stored as a list of entries, ordered by token hash.
 #[derive(Encode, Decode)]
 #[cbor(array)]
-struct Stored {
+struct StoredEntry {
     #[n(0)]
-    token: Hash,
+    token_hash: Hash,
     #[n(1)]
     expires: Wall,
     #[n(2)]
@@ -68,23 +68,23 @@ struct Stored {
 }
 
 impl TicketBook {
-    /// No ticket.
+    /// Creates an empty book.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// How many tickets there are that have not been pruned.
+    /// Returns the number of tickets that have not been pruned.
     pub fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// Whether there is none.
+    /// Returns whether the book has no tickets.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Takes note of a new ticket whose token is `secret`, 32 random bytes. Persist the
-    /// book before the ticket is shown.
+    /// Records a new ticket whose token is `secret`, 32 random bytes. Persist the book before handing out the
+    /// ticket.
     pub fn issue(&mut self, secret: [u8; 32], uses: u32, expires: Wall) -> Result<(), TicketError> {
         if uses == 0 || uses > TICKET_USES_MAX {
             return Err(TicketError::Uses { uses });
@@ -100,8 +100,8 @@ impl TicketBook {
         Ok(())
     }
 
-    /// Takes a token from a node. The same node may come again, since the answer may
-    /// have been lost: that costs no second use. Persist the book before answering.
+    /// Redeems a token for a node. The same node may retry without consuming another use, since the response
+    /// may have been lost. Persist the book before responding.
     pub fn redeem(&mut self, token: &[u8; 32], node: NodeId, now: Wall) -> Result<(), TicketError> {
         let entry = self.0.get_mut(&Hash::of(token)).ok_or(TicketError::Unknown)?;
         if entry.expires <= now {
@@ -117,26 +117,26 @@ impl TicketBook {
         Ok(())
     }
 
-    /// Whether an unexpired ticket has a token with this hash.
+    /// Returns whether an unexpired ticket has a token with this hash.
     #[doc(hidden)]
     pub fn has_token_hash(&self, hash: &Hash, now: Wall) -> bool {
         self.0.get(hash).is_some_and(|entry| now < entry.expires)
     }
 
-    /// Forgets the tickets whose time is over. Whether there was any.
+    /// Removes expired tickets, and returns whether there were any.
     pub fn prune(&mut self, now: Wall) -> bool {
         let before = self.0.len();
         self.0.retain(|_, entry| now < entry.expires);
         self.0.len() != before
     }
 
-    /// The book as bytes.
+    /// Encodes the book.
     pub fn encode(&self) -> Vec<u8> {
-        let stored: Vec<Stored> = self
+        let stored: Vec<StoredEntry> = self
             .0
             .iter()
-            .map(|(token, entry)| Stored {
-                token: *token,
+            .map(|(token, entry)| StoredEntry {
+                token_hash: *token,
                 expires: entry.expires,
                 uses: entry.uses,
                 nodes: entry.nodes.iter().copied().collect(),
@@ -145,23 +145,23 @@ impl TicketBook {
         wire::encode(&stored)
     }
 
-    /// Reads what [`TicketBook::encode`] wrote.
+    /// Decodes the output of [`TicketBook::encode`].
     pub fn decode(bytes: &[u8]) -> Result<Self, WireError> {
         let what = "the ticket book";
-        let stored: Vec<Stored> = wire::decode_exact(what, bytes, TICKET_BOOK_BYTES_MAX)?;
+        let stored: Vec<StoredEntry> = wire::decode_exact(what, bytes, TICKET_BOOK_BYTES_MAX)?;
         let book = Self(
             stored
                 .into_iter()
                 .map(|s| {
                     (
-                        s.token,
+                        s.token_hash,
                         Entry { expires: s.expires, uses: s.uses, nodes: s.nodes.into_iter().collect() },
                     )
                 })
                 .collect(),
         );
         let bounded = book.0.len() <= TICKETS_MAX && book.0.values().all(|e| e.uses <= TICKET_USES_MAX);
-        // Entries or nodes out of order, or twice, are none that we wrote.
+        // Unordered or duplicate entries or nodes cannot have come from `encode`.
         if bounded && book.encode() == bytes { Ok(book) } else { Err(WireError::NotCanonical { what }) }
     }
 }

@@ -1,5 +1,5 @@
-//! What the API needs of the node. The server knows no more of it than this, so that
-//! it can be tested without one.
+//! The interface between the admin API and the node. The server depends on nothing else, so it can be tested
+//! without a node.
 
 use crate::error::ApiError;
 use crate::event::Event;
@@ -29,24 +29,24 @@ use tokio::sync::broadcast::error::RecvError;
 
 pub use crate::line::Elsewhere;
 
-/// What other nodes can be asked for.
+/// The kind of stream to request from other nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Source {
-    /// What guests wrote.
+    /// The log output of guests.
     Logs = 1,
-    /// What happened.
+    /// Node events.
     Events = 2,
 }
 
-/// What waits for a listener that hears something in another form.
-const MAPPED_MAX: usize = 4_096;
+/// Capacity of the channel that holds converted values for a subscriber.
+const MAPPED_CHANNEL_CAPACITY: usize = 4_096;
 
-/// Bytes that need not fit into memory.
+/// A stream of byte chunks whose total size may exceed memory.
 pub struct Pieces {
-    /// How many there are in all.
+    /// Total length in bytes.
     pub bytes: u64,
-    /// The bytes in order. An error breaks off what is being answered.
+    /// The chunks, in order. An error aborts the response.
     pub pieces: BoxStream<'static, io::Result<Bytes>>,
 }
 
@@ -60,81 +60,82 @@ impl From<Bytes> for Pieces {
 #[doc(hidden)]
 pub type StopReasons = BTreeMap<WorkloadName, String>;
 
-/// Routes by the token that they need.
+/// Routes, grouped by the access level that they require.
 #[doc(hidden)]
 #[derive(Debug, Default)]
 pub struct Routes {
-    /// Open to the read-only token: they change nothing, and show no secrets or stored values.
-    pub reading: axum::Router,
-    /// Open to the full token only.
-    pub changing: axum::Router,
+    /// Routes that accept the read-only token. They change nothing, and expose no secrets or stored values.
+    pub read_only: axum::Router,
+    /// Routes that require the full-access token.
+    pub full_access: axum::Router,
 }
 
-/// The node behind the API.
+/// The node operations that the admin API exposes.
 pub trait Backend: Clone + Send + Sync + 'static {
-    /// The node, and how it sees its mesh.
+    /// Returns the status of the node and its view of the mesh.
     fn status(&self) -> impl Future<Output = Status> + Send;
-    /// How it is, the worst first, with what mends it. A node of an earlier version has none.
+    /// Returns the results of the node's health checks with their fixes, most severe first. Empty for a node
+    /// of an earlier version.
     fn findings(&self) -> impl Future<Output = Vec<Finding>> + Send {
         async { Vec::new() }
     }
-    /// Every member that is known.
+    /// Returns all known members.
     fn nodes(&self) -> impl Future<Output = Vec<NodeView>> + Send;
-    /// The node's addresses, and the path to each peer.
+    /// Returns the node's addresses, and the path to each peer.
     #[doc(hidden)]
     fn paths(&self) -> impl Future<Output = Paths> + Send {
         async { Paths::default() }
     }
-    /// Further routes that the node serves itself.
+    /// Returns additional routes that the backend serves itself.
     #[doc(hidden)]
     fn routes(&self) -> Routes {
         Routes::default()
     }
-    /// Every zone that is known, the node's own first.
+    /// Returns all known zones, the node's own zone first.
     fn zones(&self) -> impl Future<Output = Vec<ZoneView>> + Send;
-    /// Every namespace that is known, and what it has of what it may have.
+    /// Returns the quota and usage of every known namespace.
     fn quotas(&self) -> impl Future<Output = Vec<QuotaView>> + Send;
-    /// Every workload that is known, deleted ones among them.
+    /// Returns all known workloads, including deleted ones.
     fn workloads(&self) -> impl Future<Output = Vec<WorkloadView>> + Send;
-    /// Every slot of every workload.
+    /// Returns every slot of every workload.
     fn instances(&self) -> impl Future<Output = Vec<InstanceView>> + Send;
-    /// Where nodes are, and when satellites can be reached.
+    /// Returns node positions and the times at which satellites are reachable.
     fn sky(&self) -> impl Future<Output = Sky> + Send {
         async { Sky::default() }
     }
-    /// What is in other zones, as far as it was told; it is asked for anew where that is a while ago.
+    /// Returns the last reported contents of the other zones, and requests an update if they are outdated.
     fn beyond(&self) -> impl Future<Output = Vec<ZoneContent>> + Send {
         async { Vec::new() }
     }
-    /// How far nodes are from one another.
+    /// Returns the round-trip times between nodes.
     fn links(&self) -> impl Future<Output = Vec<LinkView>> + Send {
         async { Vec::new() }
     }
-    /// The last change of each workload that changes a few replicas at a time.
+    /// Returns the latest rollout of each workload that uses rolling updates.
     fn rollouts(&self) -> impl Future<Output = Vec<WorkloadRollout>> + Send {
         async { Vec::new() }
     }
-    /// The same with what the nodes that hold them say: since when they are as they are, and why one
-    /// failed.
+    /// Like [`instances`](Self::instances), but also queries the holders for how long each replica has been
+    /// in its phase, and why it failed.
     fn instances_everywhere(&self) -> impl Future<Output = Vec<InstanceView>> + Send {
         self.instances()
     }
-    /// The messages that wait on this node. One of an earlier version has none.
+    /// Returns the message queues on this node. Empty for a node of an earlier version.
     fn messages(&self) -> impl Future<Output = Vec<QueueView>> + Send {
         async { Vec::new() }
     }
-    /// All about one workload.
+    /// Returns the details of one workload.
     fn describe(&self, workload: &WorkloadName) -> impl Future<Output = Option<Describe>> + Send;
-    /// The same with what the nodes that hold its replicas say of them.
+    /// Like [`describe`](Self::describe), but also queries the nodes that hold the workload's replicas.
     fn describe_everywhere(&self, workload: &WorkloadName) -> impl Future<Output = Option<Describe>> + Send {
         self.describe(workload)
     }
-    /// The nodes that are to keep the stores which the replicas of a new workload share.
+    /// Selects the voters for the replicated stores of a new workload.
     fn store_voters(&self, workload: &WorkloadName) -> impl Future<Output = Vec<NodeId>> + Send {
         let _ = workload;
         async { Vec::new() }
     }
-    /// The first voters for a workload's new stores, optionally in different zones.
+    /// Selects the initial voters for a workload's new stores, optionally in different zones.
     #[doc(hidden)]
     fn first_voters(
         &self,
@@ -143,42 +144,42 @@ pub trait Backend: Clone + Send + Sync + 'static {
     ) -> impl Future<Output = Vec<NodeId>> + Send {
         self.store_voters(workload)
     }
-    /// The state of the stored data that this node monitors.
+    /// Returns the state of the stored data that this node monitors.
     #[doc(hidden)]
     fn voter_groups(&self) -> impl Future<Output = Vec<GroupView>> + Send {
         async { Vec::new() }
     }
-    /// The workloads that a revocation stopped, each with the reason.
+    /// Returns the workloads that a revocation stopped, each with the reason.
     #[doc(hidden)]
     fn stop_reasons(&self) -> impl Future<Output = StopReasons> + Send {
         async { StopReasons::new() }
     }
-    /// How far the migration of a workload's store is on each node of this zone that runs it.
+    /// Returns the progress of a workload's store migration on each node of this zone that runs the workload.
     fn migration(&self, _workload: &WorkloadName) -> impl Future<Output = Vec<MigrationView>> + Send {
         async { Vec::new() }
     }
-    /// Every secret that is known, deleted ones among them.
+    /// Returns all known secrets, including deleted ones.
     fn secrets(&self) -> impl Future<Output = Vec<SecretView>> + Send {
         async { Vec::new() }
     }
-    /// Takes a secret in; returns once it is durable here.
+    /// Stores a secret. Returns once it is durable on this node.
     fn set_secret(&self, _secret: SetSecret) -> impl Future<Output = Result<(), ApiError>> + Send {
-        async { Err(ApiError::refused("this node keeps no secrets")) }
+        async { Err(ApiError::refused("this node does not store secrets")) }
     }
-    /// Why a slot is where it is, or nowhere.
+    /// Explains why a slot is placed on its node, or is not placed.
     fn why(&self, workload: &WorkloadName, slot: u32) -> impl Future<Output = Option<Why>> + Send;
-    /// What a specification would change if it were handed in.
+    /// Returns the changes that submitting `spec` would cause.
     fn plan(&self, workload: &WorkloadName, spec: WorkloadSpec) -> impl Future<Output = Option<Plan>> + Send;
-    /// The specification of a workload that holds, as its bytes.
+    /// Returns the encoded specification that is in effect for a workload.
     fn spec(&self, workload: &WorkloadName) -> impl Future<Output = Option<Vec<u8>>> + Send;
-    /// Takes a signed record in; returns once it is durable here.
+    /// Submits a signed record. Returns once it is durable on this node.
     fn submit(&self, record: Vec<u8>) -> impl Future<Output = Result<(), ApiError>> + Send;
-    /// A job with all its ends, or all jobs without.
+    /// Returns the given job with its finished batches, or all jobs without their batches if `job` is `None`.
     fn jobs(&self, job: Option<&WorkloadName>) -> impl Future<Output = Vec<JobView>> + Send;
-    /// The ticket of a job, as its operator signed it.
+    /// Returns a job's ticket, as signed by its operator.
     fn job_ticket(&self, job: &WorkloadName) -> impl Future<Output = Option<Bytes>> + Send;
-    /// What the tasks of a job's lot left behind: a pack of outputs. Either this or
-    /// [`output_in_pieces`](Self::output_in_pieces) is implemented, and the other one follows.
+    /// Returns the packed task outputs of one batch (`lot`) of a job. Implement either this method or
+    /// [`output_in_pieces`](Self::output_in_pieces); each defaults to calling the other.
     fn output(&self, job: &WorkloadName, lot: u32) -> impl Future<Output = Result<Bytes, ApiError>> + Send {
         async move {
             let pieces = self.output_in_pieces(job, lot).await?.pieces;
@@ -186,7 +187,7 @@ pub trait Backend: Clone + Send + Sync + 'static {
             whole.map(|pieces| pieces.concat().into()).map_err(|e| ApiError::internal(e.to_string()))
         }
     }
-    /// The same a piece at a time: it may be larger than memory.
+    /// Like [`output`](Self::output), but streams the result in chunks, because it may not fit in memory.
     fn output_in_pieces(
         &self,
         job: &WorkloadName,
@@ -194,52 +195,52 @@ pub trait Backend: Clone + Send + Sync + 'static {
     ) -> impl Future<Output = Result<Pieces, ApiError>> + Send {
         async move { self.output(job, lot).await.map(Pieces::from) }
     }
-    /// Keeps a component, to be fetched by others.
+    /// Stores a component so that other nodes can fetch it.
     fn add_blob(&self, bytes: Bytes) -> impl Future<Output = Result<Hash, ApiError>> + Send;
-    /// Makes a join ticket.
+    /// Creates a join ticket.
     fn create_ticket(
         &self,
         uses: u32,
         ttl: Duration,
     ) -> impl Future<Output = Result<String, ApiError>> + Send;
-    /// Calls an exported function, wherever a replica runs.
+    /// Calls an exported function on any node that runs a replica.
     fn call(&self, request: CallRequest) -> impl Future<Output = Result<CallResponse, ApiError>> + Send;
-    /// The last lines, and those that follow. Either this or [`log_entries`](Self::log_entries) is
-    /// implemented, and the other one follows.
+    /// Returns the recent log lines and a receiver for new ones. Implement either this method or
+    /// [`log_entries`](Self::log_entries); each defaults to calling the other.
     fn logs(&self, workload: Option<&WorkloadName>) -> (Vec<LogLine>, broadcast::Receiver<LogLine>) {
         let (last, follows) = self.log_entries(workload);
-        (last.into_iter().map(|entry| entry.line).collect(), mapped(follows, |entry| entry.line))
+        (last.into_iter().map(|entry| entry.line).collect(), map_receiver(follows, |entry| entry.line))
     }
-    /// The same with what tells the bytes that guests wrote.
+    /// Like [`logs`](Self::logs), but returns entries that preserve the exact bytes that guests wrote.
     fn log_entries(&self, workload: Option<&WorkloadName>) -> (Vec<LogEntry>, broadcast::Receiver<LogEntry>) {
         let (last, follows) = self.logs(workload);
-        (last.into_iter().map(LogEntry::from).collect(), mapped(follows, LogEntry::from))
+        (last.into_iter().map(LogEntry::from).collect(), map_receiver(follows, LogEntry::from))
     }
-    /// The last events, and those that follow.
+    /// Returns the recent events and a receiver for new ones.
     fn events(&self) -> (Vec<Event>, broadcast::Receiver<Event>);
-    /// What the other nodes that hold replicas of a workload say about it.
+    /// Fetches a workload's logs or events from the other nodes that hold its replicas.
     fn elsewhere(
         &self,
-        what: Source,
+        source: Source,
         workload: &WorkloadName,
         follow: bool,
     ) -> impl Future<Output = Elsewhere> + Send;
-    /// Ends the node in order.
+    /// Shuts the node down gracefully.
     fn shutdown(&self) -> impl Future<Output = ()> + Send;
 }
 
-/// What a listener hears, in another form.
-fn mapped<A, B>(mut from: broadcast::Receiver<A>, map: fn(A) -> B) -> broadcast::Receiver<B>
+/// Returns a receiver that yields the values of `from`, converted by `map`.
+fn map_receiver<A, B>(mut from: broadcast::Receiver<A>, map: fn(A) -> B) -> broadcast::Receiver<B>
 where
     A: Clone + Send + 'static,
     B: Clone + Send + 'static,
 {
-    let (sender, receiver) = broadcast::channel(MAPPED_MAX);
+    let (sender, receiver) = broadcast::channel(MAPPED_CHANNEL_CAPACITY);
     tokio::spawn(async move {
         loop {
             match from.recv().await {
-                Ok(heard) => {
-                    if sender.send(map(heard)).is_err() {
+                Ok(value) => {
+                    if sender.send(map(value)).is_err() {
                         return;
                     }
                 }

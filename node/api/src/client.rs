@@ -1,4 +1,4 @@
-//! The client: one connection a request, over the socket or over loopback.
+//! The admin API client. It opens one connection per request, over the Unix socket or loopback TCP.
 
 use crate::error::ApiError;
 use crate::line::{Missing, Skipped};
@@ -20,38 +20,38 @@ use std::path::PathBuf;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, UnixStream};
 
-/// The largest answer that is read whole.
-const ANSWER_BYTES_MAX: usize = 256 * 1024 * 1024;
-/// The longest line of a stream.
+/// Maximum size of a response that is read into memory.
+const RESPONSE_BYTES_MAX: usize = 256 * 1024 * 1024;
+/// Maximum length of one line in a streamed response.
 const LINE_BYTES_MAX: usize = 1024 * 1024;
 
-/// Why there is no answer.
+/// An error from an admin API request.
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
-    /// Nothing listens there.
+    /// No node is listening on the socket in this state directory.
     #[error("no node runs in {}", .0.display())]
     NotRunning(PathBuf),
-    /// It cannot be reached.
+    /// Connecting to the node failed.
     #[error("the node cannot be reached at {at}: {source}")]
     Connect {
-        /// Where.
+        /// The socket path or TCP address.
         at: String,
-        /// What the operating system says.
+        /// The underlying I/O error.
         source: io::Error,
     },
-    /// The connection broke.
-    #[error("the node broke off: {0}")]
+    /// The connection failed before the response was complete.
+    #[error("the connection to the node was interrupted: {0}")]
     Broken(String),
-    /// The node refused, and says why.
+    /// The node returned an error.
     #[error(transparent)]
     Refused(#[from] ApiError),
-    /// The answer is not what this version knows.
-    #[error("the answer is not understood: {0}")]
+    /// The response could not be parsed.
+    #[error("cannot parse the response: {0}")]
     Malformed(String),
 }
 
 impl ClientError {
-    /// Whether the node is not there, or was gone before it answered.
+    /// Returns whether the node is unreachable, or disconnected before it responded.
     pub fn is_away(&self) -> bool {
         matches!(self, Self::NotRunning(_) | Self::Connect { .. } | Self::Broken(_))
     }
@@ -70,45 +70,45 @@ pub struct Client {
 }
 
 impl Client {
-    /// Over the socket in a state directory.
+    /// Creates a client that connects to the Unix socket in a state directory.
     pub fn new(dir: &StateDir) -> Self {
         Self { address: Address::Socket(dir.clone()) }
     }
 
-    /// Over loopback, with the token.
+    /// Creates a client that connects over loopback TCP with a bearer token.
     pub fn over_tcp(address: SocketAddr, token: String) -> Self {
         Self { address: Address::Tcp { address, token } }
     }
 
-    /// Asks for a value.
+    /// Sends a GET request and parses the JSON response.
     pub async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, ClientError> {
-        understood(&whole(self.send(Method::GET, path, None, Bytes::new()).await?).await?)
+        parse_json(&read_body(self.send(Method::GET, path, None, Bytes::new()).await?).await?)
     }
 
-    /// Asks for bytes.
+    /// Sends a GET request and returns the response body.
     pub async fn get_bytes(&self, path: &str) -> Result<Bytes, ClientError> {
-        whole(self.send(Method::GET, path, None, Bytes::new()).await?).await
+        read_body(self.send(Method::GET, path, None, Bytes::new()).await?).await
     }
 
-    /// Asks for bytes that need not fit into memory.
+    /// Sends a GET request and streams the response body in chunks.
     pub async fn get_pieces(&self, path: &str) -> Result<Pieces, ClientError> {
         Ok(Pieces(self.send(Method::GET, path, None, Bytes::new()).await?.into_body()))
     }
 
-    /// Posts a value and gets one back.
+    /// Posts `value` as JSON and parses the JSON response.
     pub async fn post<T: DeserializeOwned>(
         &self,
         path: &str,
         value: &impl Serialize,
     ) -> Result<T, ClientError> {
         let body = serde_json::to_vec(value).map_err(|e| ClientError::Malformed(e.to_string()))?;
-        let answer = self.send(Method::POST, path, Some("application/json"), body.into()).await?;
-        understood(&whole(answer).await?)
+        let response = self.send(Method::POST, path, Some("application/json"), body.into()).await?;
+        parse_json(&read_body(response).await?)
     }
 
-    /// Posts bytes and gets what the node answers, which may be nothing.
+    /// Posts `bytes` and returns the response body, which may be empty.
     pub async fn post_bytes(&self, path: &str, bytes: Bytes) -> Result<Bytes, ClientError> {
-        whole(self.send(Method::POST, path, Some("application/octet-stream"), bytes).await?).await
+        read_body(self.send(Method::POST, path, Some("application/octet-stream"), bytes).await?).await
     }
 
     /// Posts bytes that need not fit into memory. An error in the stream aborts the request.
@@ -119,15 +119,15 @@ impl Client {
         chunks: BoxStream<'static, io::Result<Bytes>>,
     ) -> Result<(), ClientError> {
         let body = StreamBody::new(chunks.map_ok(Frame::data));
-        whole(self.send_body(Method::POST, path, Some("application/octet-stream"), body).await?)
+        read_body(self.send_body(Method::POST, path, Some("application/octet-stream"), body).await?)
             .await
             .map(drop)
     }
 
-    /// A stream of values, one a line.
+    /// Sends a GET request and streams the response as one JSON value per line.
     pub async fn lines(&self, path: &str) -> Result<Lines, ClientError> {
-        let answer = self.send(Method::GET, path, None, Bytes::new()).await?;
-        Ok(Lines { body: answer.into_body(), buffer: BytesMut::new(), searched: 0, ended: false })
+        let response = self.send(Method::GET, path, None, Bytes::new()).await?;
+        Ok(Lines { body: response.into_body(), buffer: BytesMut::new(), scanned_bytes: 0, ended: false })
     }
 
     async fn send(
@@ -157,21 +157,21 @@ impl Client {
             request = request.header(AUTHORIZATION, format!("Bearer {token}"));
         }
         let request = request.body(body).map_err(|e| ClientError::Malformed(e.to_string()))?;
-        let answer = match &self.address {
-            Address::Socket(dir) => exchange(unix(dir).await?, request).await?,
+        let response = match &self.address {
+            Address::Socket(dir) => exchange(connect_unix(dir).await?, request).await?,
             Address::Tcp { address, .. } => {
                 let failed = |source| ClientError::Connect { at: address.to_string(), source };
                 exchange(TcpStream::connect(address).await.map_err(failed)?, request).await?
             }
         };
-        if answer.status().is_success() {
-            return Ok(answer);
+        if response.status().is_success() {
+            return Ok(response);
         }
-        Err(refusal(answer).await)
+        Err(error_from_response(response).await)
     }
 }
 
-async fn unix(dir: &StateDir) -> Result<UnixStream, ClientError> {
+async fn connect_unix(dir: &StateDir) -> Result<UnixStream, ClientError> {
     let path = dir.socket();
     let at = path.display().to_string();
     let path = dir
@@ -195,20 +195,20 @@ where
     let broken = |e: hyper::Error| ClientError::Broken(e.to_string());
     let (mut sender, connection) =
         hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.map_err(broken)?;
-    // Ends with the answer's body, which carries any error of the connection too.
+    // The task ends with the response body, which also reports any connection error.
     tokio::spawn(connection);
     sender.send_request(request).await.map_err(broken)
 }
 
-async fn whole(answer: Response<Incoming>) -> Result<Bytes, ClientError> {
-    let limited = http_body_util::Limited::new(answer.into_body(), ANSWER_BYTES_MAX);
+async fn read_body(response: Response<Incoming>) -> Result<Bytes, ClientError> {
+    let limited = http_body_util::Limited::new(response.into_body(), RESPONSE_BYTES_MAX);
     let collected = limited.collect().await.map_err(|e| ClientError::Broken(e.to_string()))?;
     Ok(collected.to_bytes())
 }
 
-async fn refusal(answer: Response<Incoming>) -> ClientError {
-    let status = answer.status();
-    let body = match whole(answer).await {
+async fn error_from_response(response: Response<Incoming>) -> ClientError {
+    let status = response.status();
+    let body = match read_body(response).await {
         Ok(body) => body,
         Err(error) => return error,
     };
@@ -216,74 +216,74 @@ async fn refusal(answer: Response<Incoming>) -> ClientError {
         Ok(error) => ApiError { status, ..error }.into(),
         Err(_) => {
             let text: String = String::from_utf8_lossy(&body).chars().take(200).collect();
-            ApiError::new(status, format!("the node answered {status}: {text}")).into()
+            ApiError::new(status, format!("the node responded with {status}: {text}")).into()
         }
     }
 }
 
-fn understood<T: DeserializeOwned>(body: &[u8]) -> Result<T, ClientError> {
+fn parse_json<T: DeserializeOwned>(body: &[u8]) -> Result<T, ClientError> {
     serde_json::from_slice(body).map_err(|e| ClientError::Malformed(e.to_string()))
 }
 
-/// An answer that comes a piece at a time.
+/// A response body that is read in chunks.
 #[derive(Debug)]
 pub struct Pieces(Incoming);
 
 impl Pieces {
-    /// The next piece; none once all came. An answer that was cut off is an error.
+    /// Returns the next chunk, or `None` at the end of the body. A truncated response is an error.
     pub async fn next(&mut self) -> Result<Option<Bytes>, ClientError> {
         while let Some(frame) = self.0.frame().await {
             let frame = frame.map_err(|e| ClientError::Broken(e.to_string()))?;
-            if let Ok(piece) = frame.into_data() {
-                return Ok(Some(piece));
+            if let Ok(chunk) = frame.into_data() {
+                return Ok(Some(chunk));
             }
         }
         Ok(None)
     }
 }
 
-/// What a stream brings.
+/// An item of a JSON line stream.
 #[derive(Debug)]
 pub enum Item<T> {
     /// A value.
     Value(T),
-    /// So many values came faster than they were read.
+    /// The number of values that were dropped because the reader was too slow.
     Skipped(u64),
-    /// A node that could not be asked.
+    /// A node that could not be queried.
     Missing(Missing),
 }
 
-/// A stream of values, one a line.
+/// A response that is read as one JSON value per line.
 #[derive(Debug)]
 pub struct Lines {
     body: Incoming,
     buffer: BytesMut,
-    searched: usize,
+    scanned_bytes: usize,
     ended: bool,
 }
 
 impl Lines {
-    /// The next value; none when the stream has ended. Dropping the future loses nothing.
+    /// Returns the next item, or `None` at the end of the stream. This method is cancel safe.
     pub async fn next<T: DeserializeOwned>(&mut self) -> Result<Option<Item<T>>, ClientError> {
         loop {
-            if let Some(end) = self.buffer[self.searched..].iter().position(|b| *b == b'\n') {
-                let line = self.buffer.split_to(self.searched + end);
+            if let Some(end) = self.buffer[self.scanned_bytes..].iter().position(|b| *b == b'\n') {
+                let line = self.buffer.split_to(self.scanned_bytes + end);
                 self.buffer.advance(1);
-                self.searched = 0;
+                self.scanned_bytes = 0;
                 if let Ok(Skipped { skipped }) = serde_json::from_slice(&line) {
                     return Ok(Some(Item::Skipped(skipped)));
                 }
                 if let Ok(missing) = serde_json::from_slice(&line) {
                     return Ok(Some(Item::Missing(missing)));
                 }
-                return understood(&line).map(|value| Some(Item::Value(value)));
+                return parse_json(&line).map(|value| Some(Item::Value(value)));
             }
-            self.searched = self.buffer.len();
+            self.scanned_bytes = self.buffer.len();
             if self.ended {
                 return Ok(None);
             }
-            if self.searched > LINE_BYTES_MAX {
-                return Err(ClientError::Malformed(format!("a line of more than {LINE_BYTES_MAX} bytes")));
+            if self.scanned_bytes > LINE_BYTES_MAX {
+                return Err(ClientError::Malformed(format!("a line is longer than {LINE_BYTES_MAX} bytes")));
             }
             match self.body.frame().await {
                 Some(Ok(frame)) => self.buffer.extend_from_slice(&frame.into_data().unwrap_or_default()),

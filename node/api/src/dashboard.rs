@@ -4,25 +4,26 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 
-/// Asks for the dashboard.
+/// A request to open the dashboard.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct DashboardRequest {
-    /// Whether the page may also change something.
+    /// Whether the dashboard gets full access instead of read-only access.
     #[serde(default)]
     pub may_change: bool,
 }
 
-/// Where the dashboard is: `http://ADDRESS/#token=TOKEN`, or once `http://ADDRESS/#code=CODE`.
+/// The dashboard's address and credentials. Its URL is `http://ADDRESS/#token=TOKEN`, or
+/// `http://ADDRESS/#code=CODE` for one-time use.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct DashboardResponse {
-    /// On loopback.
+    /// The loopback address of the dashboard.
     pub address: SocketAddr,
-    /// What opens it.
+    /// The bearer token for the dashboard.
     pub token: String,
-    /// What opens it once, within a minute: it may be seen by others.
+    /// A one-time code that is valid for a minute, for use where other users may see the URL.
     pub code: String,
 }
 

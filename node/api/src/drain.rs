@@ -1,4 +1,4 @@
-//! What stopping a node would put at risk: the response of `GET /v1/nodes/{id}/drain`.
+//! The risks of stopping a node: the response of `GET /v1/nodes/{id}/drain`.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -7,12 +7,12 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct DrainView {
-    /// The reasons not to stop it now. Empty if it can be stopped.
+    /// The reasons not to stop the node now. Empty if it can be stopped.
     pub blockers: Vec<Blocker>,
-    /// Consequences of stopping it that lose neither data nor a quorum.
+    /// Consequences of stopping the node that lose neither data nor a quorum.
     pub notes: Vec<String>,
-    /// A note may no longer apply in a few seconds: the voters may not know a new node yet, or a component is being
-    /// copied.
+    /// Whether a note may stop applying within seconds, because the voters may not have seen a new node yet,
+    /// or a component is being copied.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub may_improve: bool,
 }
@@ -23,18 +23,18 @@ pub struct DrainView {
 pub struct Blocker {
     /// A description of the risk.
     pub text: String,
-    /// What the operator must do. None while the mesh is resolving it.
+    /// The action that the operator must take. `None` while the mesh is resolving the blocker itself.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fix: Option<String>,
 }
 
 impl Blocker {
-    /// One that the mesh resolves by itself.
+    /// Creates a blocker that the mesh resolves by itself.
     pub fn pending(text: String) -> Self {
         Self { text, fix: None }
     }
 
-    /// The replicas that a node still holds.
+    /// Creates a blocker for the replicas that a node still holds.
     pub fn replicas(node: &str, count: usize) -> Self {
         Self::pending(format!("{node} still holds {count} replica{}", if count == 1 { "" } else { "s" }))
     }
@@ -44,12 +44,12 @@ impl Blocker {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct CordonView {
-    /// Whether it is in service.
+    /// Whether the node is open, cordoned or drained.
     pub service: crate::types::Service,
     /// The record's generation; 0 if there is none.
     pub generation: u64,
-    /// When it was written, in milliseconds since 1970.
+    /// The time at which the record was written, in milliseconds since the Unix epoch.
     pub since_ms: u64,
-    /// It is drained with its copies of data kept in place.
+    /// Whether the node is drained with its copies of data kept in place.
     pub keeps_data: bool,
 }

@@ -1,4 +1,4 @@
-//! Errors of the API: what happened and what to do, for people and for programs.
+//! Admin API errors, each with a description and an optional fix.
 
 use axum::Json;
 use axum::response::{IntoResponse, Response};
@@ -8,69 +8,70 @@ use orbweave_model::WorkloadName;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// Why the API did not do what it was asked. Nothing was changed, unless it says so.
+/// An error response of the admin API. Nothing was changed, unless the message states otherwise.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error, JsonSchema)]
 #[error("{error}")]
 pub struct ApiError {
-    /// What kind: the HTTP status.
-    #[serde(skip, default = "internal")]
+    /// The HTTP status code.
+    #[serde(skip, default = "internal_error_status")]
     pub status: StatusCode,
-    /// What happened.
+    /// A description of the error.
     pub error: String,
-    /// What to do, where that is known.
+    /// The suggested fix, if one is known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fix: Option<String>,
 }
 
-fn internal() -> StatusCode {
+fn internal_error_status() -> StatusCode {
     StatusCode::INTERNAL_SERVER_ERROR
 }
 
 impl ApiError {
-    /// An error of this status.
+    /// Creates an error with the given status.
     pub fn new(status: StatusCode, error: impl Into<String>) -> Self {
         Self { status, error: error.into(), fix: None }
     }
 
-    /// The request is not understood or not allowed as it is.
+    /// Creates a 400 error: the request is malformed or invalid.
     pub fn bad_request(error: impl Into<String>) -> Self {
         Self::new(StatusCode::BAD_REQUEST, error)
     }
 
-    /// There is no such thing here.
+    /// Creates a 404 error: the resource does not exist on this node.
     pub fn not_found(error: impl Into<String>) -> Self {
         Self::new(StatusCode::NOT_FOUND, error)
     }
 
-    /// It was understood and refused: a signature, a right, an order.
+    /// Creates a 422 error: the request is well-formed but was rejected, for example because of its
+    /// signature, permissions or ordering.
     pub fn refused(error: impl Into<String>) -> Self {
         Self::new(StatusCode::UNPROCESSABLE_ENTITY, error)
     }
 
-    /// It cannot be done now, and may be later.
+    /// Creates a 503 error: the request cannot be served now, but may succeed later.
     pub fn unavailable(error: impl Into<String>) -> Self {
         Self::new(StatusCode::SERVICE_UNAVAILABLE, error)
     }
 
-    /// The node itself failed.
+    /// Creates a 500 error: the node itself failed.
     pub fn internal(error: impl Into<String>) -> Self {
-        Self::new(internal(), error)
+        Self::new(internal_error_status(), error)
     }
 
-    /// A call that failed, with what its caller can do.
+    /// Creates the error for a failed function call, with a suggested fix.
     pub fn of_call(failure: &CallFailure, workload: &WorkloadName) -> Self {
         let error = Self::new(failure.status(), format!("{}: {failure}", failure.word()));
         match failure {
             CallFailure::NoSuchWorkload(_) => error.fix("see `orbweave get`"),
             CallFailure::NoReplica(_) | CallFailure::NotHere | CallFailure::NoCapacity(_) => {
-                error.fix(format!("see `orbweave describe {workload}` for why"))
+                error.fix(format!("see `orbweave describe {workload}` for the reason"))
             }
-            CallFailure::Unreachable { .. } => error.fix("see `orbweave nodes`; it can be tried again"),
+            CallFailure::Unreachable { .. } => error.fix("see `orbweave nodes`; the call can be retried"),
             CallFailure::Broken { .. } | CallFailure::Ended(_) => {
-                error.fix("it may have run; try again if that does no harm")
+                error.fix("the call may have run; retry only if repeating it is safe")
             }
             CallFailure::DeadlineExceeded(_) => {
-                error.fix("give it more with --deadline, and with `limits.callTime` in the manifest")
+                error.fix("allow more time with --deadline, and with `limits.callTime` in the manifest")
             }
             CallFailure::BadRequest(_) => error
                 .fix(format!("`orbweave describe {workload}` lists the functions; arguments are in WAVE")),
@@ -80,7 +81,7 @@ impl ApiError {
         }
     }
 
-    /// Adds what to do.
+    /// Adds a suggested fix.
     #[must_use]
     pub fn fix(mut self, fix: impl Into<String>) -> Self {
         self.fix = Some(fix.into());

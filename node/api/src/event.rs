@@ -1,47 +1,47 @@
-//! What happened on a node, one line each: for people, for `deploy --wait`, for tests.
+//! Node events, one per line, for operators, `deploy --wait` and tests.
 
 use orbweave_model::{InstanceId, NodeId, WorkloadName};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// Something that a node saw, decided or did.
+/// An observation, decision or action of a node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Event {
-    /// When, by the node's wall clock, in milliseconds since 1970.
+    /// The time of the event on the node's wall clock, in milliseconds since the Unix epoch.
     pub at_ms: u64,
-    /// The node that says so.
+    /// The node that reported the event.
     pub node: NodeId,
-    /// What kind of thing.
+    /// The kind of event.
     pub kind: EventKind,
-    /// The workload that it is about.
+    /// The workload that the event concerns.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub workload: Option<WorkloadName>,
-    /// The slot.
+    /// The slot that the event concerns.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub slot: Option<u32>,
     /// The epoch of the claim.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub epoch: Option<u64>,
-    /// The instance.
+    /// The instance that the event concerns.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub instance: Option<InstanceId>,
-    /// Another node that it is about.
+    /// Another node that the event concerns.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub about: Option<NodeId>,
-    /// How long it took, for what takes time.
+    /// The duration of the operation in milliseconds, if applicable.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub took_ms: Option<u64>,
-    /// What happened, in words.
+    /// A human-readable description of the event.
     pub text: String,
-    /// Why, where there is a reason to tell.
+    /// The cause of the event, if known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cause: Option<String>,
 }
 
 impl Event {
-    /// An event about nothing in particular yet; the caller fills in what it knows.
+    /// Creates an event with all optional fields unset.
     pub fn new(at_ms: u64, node: NodeId, kind: EventKind, text: impl Into<String>) -> Self {
         Self {
             at_ms,
@@ -63,99 +63,100 @@ impl Event {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum EventKind {
-    /// The node is up and answers.
+    /// The node has started and is serving requests.
     NodeReady,
     /// A link to a peer came up.
     LinkUp,
     /// A link to a peer went down.
     LinkDown,
-    /// A peer was turned away.
+    /// A peer's connection was rejected.
     PeerRefused,
     /// A member is alive.
     MemberUp,
     /// A member missed its probes.
     MemberSuspect,
-    /// A member is held for dead.
+    /// A member was declared down.
     MemberDown,
     /// A node joined with a ticket.
     NodeJoined,
-    /// A workload's specification was accepted here.
+    /// This node accepted a workload's specification.
     WorkloadAccepted,
-    /// A workload's deletion was accepted here.
+    /// This node accepted a workload's deletion.
     WorkloadDeleted,
     /// A slot was offered to a node.
     OfferSent,
     /// An offer was accepted.
     OfferAccepted,
-    /// An offer was refused; `cause` says why.
+    /// An offer was rejected; `cause` gives the reason.
     OfferRefused,
-    /// This node claims a slot, and has written it down.
+    /// This node claimed a slot and persisted the claim.
     Claim,
-    /// This node gave a claim up.
+    /// This node released a claim.
     ClaimReleased,
     /// A component is being fetched.
     FetchStarted,
-    /// A component is here and verified.
+    /// A component was fetched and verified.
     FetchDone,
-    /// A component could not be fetched; it is tried again.
+    /// Fetching a component failed, and will be retried.
     FetchFailed,
-    /// A component was compiled, or found compiled.
+    /// A component was compiled, or found in the compilation cache.
     Compiled,
-    /// An instance runs.
+    /// An instance started.
     Started,
-    /// An instance could not start, or ended.
+    /// An instance failed to start, or exited.
     Failed,
-    /// An instance answered for the first time.
+    /// An instance sent its first response.
     AnsweredFirstRequest,
-    /// An instance finished what it had.
+    /// An instance finished its pending requests.
     Drained,
     /// An instance was stopped.
     Stopped,
-    /// A release, or a component of one, was refused; `cause` says why.
+    /// A release or its component was rejected; `cause` gives the reason.
     ReleaseRefused,
-    /// A record was refused; `cause` says why.
+    /// A record was rejected; `cause` gives the reason.
     RecordRefused,
-    /// A request was sent again to another replica.
+    /// A request was retried on another replica.
     RequestRetried,
-    /// This node lost sight of most others and suspects itself.
+    /// This node lost contact with most of its zone, and suspects that the fault is its own.
     SelfDoubt,
-    /// It sees them again.
+    /// This node regained contact with its zone.
     SelfDoubtOver,
-    /// People took a node out of service, or back into it.
+    /// An operator took a node out of service, or returned it to service.
     Cordon,
-    /// A namespace has another quota, or its quota covers more or less of a workload.
+    /// A namespace's quota changed, or covers a different number of a workload's replicas.
     Quota,
-    /// A new revision did not come up, and replicas go back to the one before.
+    /// A new revision failed to start, and replicas are returning to the previous revision.
     RolledBack,
-    /// Another zone is attached.
+    /// Another zone is reachable.
     ZoneUp,
-    /// Another zone is out of reach.
+    /// Another zone is unreachable.
     ZoneLost,
-    /// Another zone is split: its gateways do not follow one leader.
+    /// Another zone is split: its gateways follow different leaders.
     ZoneSplit,
     /// This zone took slots of a workload.
     Allotted,
-    /// A slot goes over to a node that came up.
+    /// A slot is moving to a new member.
     HandedOver,
-    /// A job that somebody handed over was not taken.
+    /// A submitted job was rejected.
     JobRefused,
-    /// Every lot of a job has an end.
+    /// All batches of a job have finished.
     JobOver,
-    /// This machine's clock differs from its peers', or agrees with them again.
+    /// This machine's clock differs from its peers' clocks, or agrees with them again.
     Clock,
-    /// Another process runs with this node's key.
+    /// Duplicate identity: another process is running with this node's key.
     Twin,
-    /// The node's disk takes no writes; `cause` says why. It takes nothing new meanwhile.
+    /// Writes to the node's disk fail; `cause` gives the reason. The node accepts no new work until the disk
+    /// recovers.
     DiskFailed,
-    /// It takes writes again.
+    /// The node's disk accepts writes again.
     DiskBack,
-    /// Messages wait for a replica that takes them, or for a way to one.
+    /// Messages are queued because no subscribing replica is running or reachable.
     MessagesWait,
-    /// The lifetime of a message was over before anybody took it.
+    /// A message expired before it was delivered.
     MessageExpired,
-    /// A message made room for others.
+    /// A message was dropped to free space for others.
     MessageDropped,
-    /// Something is wrong with this node; `cause` says what mends it.
+    /// This node has a problem; `cause` gives the fix.
     Trouble,
     /// An event of a kind that this version does not know.
     #[serde(other)]
@@ -164,7 +165,7 @@ pub enum EventKind {
 
 impl fmt::Display for EventKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // The name on the wire is the name for people.
+        // Display the serialized name.
         let name = serde_json::to_value(self).ok();
         f.pad(name.as_ref().and_then(|v| v.as_str()).unwrap_or("unknown"))
     }

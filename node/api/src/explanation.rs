@@ -1,5 +1,5 @@
-//! What the admin API says of placement and change: why a slot is where it is, what a
-//! manifest would change, and how far a change is.
+//! Admin API types that explain placement and change: the placement of a slot, the effect of a manifest, and
+//! the progress of a rollout.
 
 use crate::event::Event;
 use crate::instance::InstanceView;
@@ -8,84 +8,84 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// Why a slot of a workload is where it is, or nowhere, by the view of the answering node.
+/// An explanation of why a slot is placed on its node, or is not placed, as seen by the responding node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Why {
     /// The workload.
     pub workload: WorkloadName,
-    /// The generation that is wanted.
+    /// The workload's desired generation.
     pub generation: u64,
-    /// The slot.
+    /// The slot number.
     pub slot: u32,
-    /// The answer in words.
+    /// The explanation as text.
     pub answer: String,
-    /// The claims on it, and their epochs.
+    /// The claims on the slot, with their epochs.
     pub claims: Vec<InstanceView>,
-    /// Who keeps it.
+    /// The node whose claim on the slot wins.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub keeper: Option<NodeRef>,
-    /// Who places it when it is vacant, the first first.
+    /// The nodes responsible for placing the slot when it is vacant, in priority order.
     pub placers: Vec<NodeRef>,
-    /// Whom the answering node has offered it.
+    /// The node to which the responding node has offered the slot.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub offered_to: Option<NodeRef>,
-    /// In how many milliseconds the answering node acts on it, if it stays vacant.
+    /// Milliseconds until the responding node tries to place the slot, if it stays vacant.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub acts_in_ms: Option<u64>,
-    /// Why nodes do not take it, the most frequent reason first.
+    /// The reasons why nodes cannot take the slot, most frequent first.
     pub reasons: Vec<ReasonView>,
-    /// Every node that is known, those that fit first, the best of them at the top.
+    /// All known nodes as candidates for the slot: eligible nodes first, best score first.
     pub places: Vec<PlaceView>,
-    /// What the terms of a score count.
+    /// A description of each scoring term, by name.
     pub terms: BTreeMap<String, String>,
-    /// What last went wrong with it on any node, where it does not run. `orbweave why` asks all
-    /// nodes for it; the answer of one leaves it out.
+    /// The slot's most recent failure on any node, if it is not running. `orbweave why` fills this in by
+    /// querying all nodes; a single node's response omits it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_failure: Option<Event>,
 }
 
-/// A node and its name.
+/// A node's id and name.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct NodeRef {
-    /// The node.
+    /// The node's id.
     pub id: NodeId,
-    /// Its name.
+    /// The node's name.
     pub name: String,
 }
 
-/// A reason why nodes do not take a slot.
+/// A reason why nodes cannot take a slot.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ReasonView {
-    /// The reason in words; of a shortage, the smallest.
+    /// The reason as text. For a resource shortage, it shows the smallest shortfall.
     pub text: String,
-    /// How many nodes it holds for.
+    /// Number of nodes to which the reason applies.
     pub nodes: u32,
 }
 
-/// A node as a place for a slot.
+/// The evaluation of a node as a candidate for a slot.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct PlaceView {
-    /// The node.
+    /// The candidate node.
     pub node: NodeRef,
-    /// Whether it can take the slot.
+    /// Whether the node can take the slot.
     pub fits: bool,
-    /// The reason in words.
+    /// The reason why the node can or cannot take the slot.
     pub text: String,
-    /// Other slots of the workload that it holds.
+    /// Number of the workload's other slots that the node holds.
     pub held: u32,
-    /// Its score, where it fits; higher is better.
+    /// The node's score, if it is eligible; higher is better.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub score: Option<i64>,
-    /// What each term counts for it, where it fits.
+    /// The contribution of each term to the score, if the node is eligible.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub shares: BTreeMap<String, i64>,
 }
 
-/// What a new generation of a workload would change, by the view of the answering node.
+/// The changes that a new generation of a workload would cause, as seen by the responding node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Plan {
@@ -93,102 +93,102 @@ pub struct Plan {
     pub workload: WorkloadName,
     /// Whether anything would change.
     pub changes: bool,
-    /// Whether all that is wanted would run.
+    /// Whether all desired replicas could be placed.
     pub fits: bool,
-    /// Why it would be refused: its release, or its route.
+    /// The reason why the specification would be rejected: a problem with its release or its route.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub refused: Option<String>,
-    /// What becomes of each slot.
+    /// The planned outcome for each slot.
     pub slots: Vec<PlannedView>,
-    /// More slots, whose place was not sought.
+    /// Number of additional slots for which no placement was computed.
     pub unsought: u32,
 }
 
-/// What becomes of a slot.
+/// The planned outcome for one slot.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct PlannedView {
-    /// The slot.
+    /// The slot number.
     pub slot: u32,
-    /// What happens.
+    /// The planned action.
     pub fate: Fate,
-    /// Who holds it now.
+    /// The node that currently holds the slot.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub from: Option<NodeRef>,
-    /// Who would hold it.
+    /// The node that would hold the slot.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub to: Option<NodeRef>,
-    /// The reason, where there is one to tell.
+    /// The reason for the action, if there is one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub why: Option<String>,
 }
 
-/// What happens to a slot.
+/// The planned action for a slot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum Fate {
-    /// Nothing.
+    /// The replica is unchanged.
     Stays,
-    /// It starts.
+    /// A new replica starts.
     Starts,
-    /// It begins anew where it is, beside the old one until it runs.
+    /// The replica restarts on the same node. The old instance keeps serving until the new one is running.
     BeginsAnew,
-    /// Its node may not hold it any more, and another one would.
+    /// The replica moves to another node, because its current node is ineligible.
     Moves,
-    /// It ends.
+    /// The replica stops.
     Ends,
-    /// No node can take it.
+    /// No node can take the slot.
     Nowhere,
 }
 
-/// How far a rollout is.
+/// The state of a rollout.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum RolloutState {
-    /// Replicas go to the new revision, a few at a time.
+    /// Replicas are being updated to the new revision, a few at a time.
     Progressing,
-    /// No further replica begins.
+    /// The rollout is paused: no further replicas are updated.
     Paused,
     /// Every replica has settled on the new revision.
     Complete,
-    /// The new revision did not come up, and replicas run the one before.
+    /// The new revision failed to start, and replicas run the previous revision.
     RolledBack,
 }
 
-/// A rollout: a new revision takes the place of the one before.
+/// A rollout: the gradual replacement of one revision by the next.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RolloutView {
-    /// How far it is.
+    /// The state of the rollout.
     pub state: RolloutState,
-    /// The generation that is rolled out.
+    /// The generation being rolled out.
     pub generation: u64,
-    /// The generation before, to which it can go back.
+    /// The previous generation, which a rollback returns to.
     pub previous: u64,
-    /// Replicas that run the new revision.
+    /// Number of replicas that run the new revision.
     pub updated: u32,
-    /// Of those, the ones that have run for long enough.
+    /// Number of updated replicas that have run for at least `settle_ms`.
     pub settled: u32,
-    /// Replicas that may be without a settled instance at once.
+    /// Maximum number of replicas that may lack a settled instance at the same time.
     pub max_unavailable: u32,
-    /// How long a replica must run to count as settled.
+    /// Time in milliseconds that a replica must run to count as settled.
     pub settle_ms: u64,
 }
 
-/// The last change of a workload that went to a few replicas at a time.
+/// The latest rollout of a workload.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct WorkloadRollout {
     /// The workload.
     pub workload: WorkloadName,
-    /// How far it is.
+    /// The rollout's progress.
     #[serde(flatten)]
     pub rollout: RolloutView,
 }
 
 impl WorkloadRollout {
-    /// A rollout of this workload.
+    /// Pairs a workload with its rollout.
     pub fn new(workload: WorkloadName, rollout: RolloutView) -> Self {
         Self { workload, rollout }
     }

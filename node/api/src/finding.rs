@@ -1,18 +1,18 @@
-//! What was found of a node: how it is, and the command that mends it where it is not well.
+//! Results of a node's health checks, each with a fix if it reports a problem.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// How much a finding matters; the worst last.
+/// The severity of a finding, from least to most severe.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Level {
-    /// It was looked at, and is as it should be.
+    /// The check passed.
     Ok,
-    /// The node takes part, and something should be mended.
+    /// The node participates in the mesh, but has a problem that should be fixed.
     Warning,
-    /// It does not take part, or will not for long.
+    /// The node cannot participate in the mesh, or soon will be unable to.
     Error,
 }
 
@@ -26,53 +26,53 @@ impl fmt::Display for Level {
     }
 }
 
-/// One thing that was looked at.
+/// The result of one health check.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Finding {
-    /// What it is about, for programs: `clock`, `udp-blocked`, `disk`, …
+    /// A machine-readable identifier of the check: `clock`, `udp-blocked`, `disk`, …
     pub code: String,
-    /// How much it matters.
+    /// The severity.
     pub level: Level,
-    /// What is so, and where, in words.
+    /// A human-readable description of the finding.
     pub what: String,
-    /// What to do: a command, where there is one.
+    /// The suggested fix, as a command if possible.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fix: Option<String>,
 }
 
 impl Finding {
-    /// It is as it should be.
+    /// Creates a finding for a check that passed.
     pub fn ok(code: &str, what: impl Into<String>) -> Self {
         Self { code: code.to_owned(), level: Level::Ok, what: what.into(), fix: None }
     }
 
-    /// The node takes part, but for this.
+    /// Creates a finding for a problem that does not keep the node from participating in the mesh.
     pub fn warning(code: &str, what: impl Into<String>, fix: impl Into<String>) -> Self {
         Self { level: Level::Warning, fix: Some(fix.into()), ..Self::ok(code, what) }
     }
 
-    /// The node does not take part, or not for long.
+    /// Creates a finding for a problem that keeps the node from participating in the mesh, or soon will.
     pub fn error(code: &str, what: impl Into<String>, fix: impl Into<String>) -> Self {
         Self { level: Level::Error, ..Self::warning(code, what, fix) }
     }
 
-    /// Whether something is to be mended.
+    /// Returns whether the finding is a warning or an error.
     pub fn is_wrong(&self) -> bool {
         self.level > Level::Ok
     }
 }
 
-/// Names in a sentence: `a, b and 3 more`.
+/// Formats names as an abbreviated list: `a, b and 3 more`.
 #[doc(hidden)]
-pub fn some_of(names: &[String]) -> String {
-    const SHOWN: usize = 3;
+pub fn format_names(names: &[String]) -> String {
+    const NAMES_SHOWN_MAX: usize = 3;
     match names.len() {
-        0 => "nobody".to_owned(),
-        1..=SHOWN => match names.split_last() {
+        0 => "none".to_owned(),
+        1..=NAMES_SHOWN_MAX => match names.split_last() {
             Some((last, first)) if !first.is_empty() => format!("{} and {last}", first.join(", ")),
             _ => names.concat(),
         },
-        all => format!("{} and {} more", names[..SHOWN].join(", "), all - SHOWN),
+        count => format!("{} and {} more", names[..NAMES_SHOWN_MAX].join(", "), count - NAMES_SHOWN_MAX),
     }
 }

@@ -1,59 +1,60 @@
-//! What a node that joins and the node that takes it in say to one another, inside the
-//! link's join exchange. CBOR: it travels between versions.
+//! The messages between a joining node and the node that admits it, carried in the link's join exchange. They
+//! are encoded as CBOR, because nodes of different versions exchange them.
 
 use minicbor::{Decode, Encode};
 use orbweave_model::wire::{self, WireError};
 use orbweave_model::{MeshId, Wall};
 
-/// The largest hello.
+/// Maximum encoded size of a [`Hello`].
 pub const HELLO_BYTES_MAX: usize = 8 * 1024;
 
-/// The largest request.
+/// Maximum encoded size of a [`JoinRequest`].
 pub const JOIN_REQUEST_BYTES_MAX: usize = 4 * 1024;
-/// The largest answer.
+/// Maximum encoded size of a [`JoinResponse`].
 pub const JOIN_RESPONSE_BYTES_MAX: usize = 1024 * 1024;
-/// Trust documents that an answer may bring.
+/// Maximum number of trust documents in a [`JoinResponse`].
 pub const JOIN_DOCUMENTS_MAX: usize = 256;
 
-/// What a node says first on every link: of which mesh it is, and its certificate.
+/// The first message that a node sends on every link. It identifies the node's mesh and carries its
+/// certificate.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
 pub struct Hello {
-    /// The version of what nodes say to one another.
+    /// The version of the node-to-node protocol.
     #[n(0)]
     pub protocol: u32,
-    /// The mesh that it belongs to.
+    /// The mesh that the sender belongs to.
     #[n(1)]
     pub mesh: MeshId,
-    /// Its certificate, as it was issued.
+    /// The sender's certificate, as issued.
     #[n(2)]
     #[cbor(with = "minicbor::bytes")]
     pub certificate: Vec<u8>,
-    /// Its time. It counts also where the certificate seems to have expired: that may be the
-    /// reader's clock.
+    /// The sender's wall-clock time. It is used even if the certificate appears expired, because the
+    /// receiver's clock may be wrong.
     #[n(3)]
     pub now: Option<Wall>,
 }
 
 impl Hello {
-    /// Its bytes.
+    /// Encodes the hello as CBOR.
     pub fn encode(&self) -> Vec<u8> {
         wire::encode(self)
     }
 
-    /// Reads a peer's hello.
+    /// Decodes a peer's hello.
     pub fn decode(bytes: &[u8]) -> Result<Self, WireError> {
         wire::decode_open("a hello", bytes, HELLO_BYTES_MAX)
     }
 }
 
-/// The mesh that a peer says it belongs to: what a joiner, who has no genesis yet to
-/// check a certificate by, compares with its ticket.
+/// Returns the mesh id in a peer's hello. A joining node compares it with its ticket, because it has no
+/// genesis document yet with which to verify a certificate.
 pub fn mesh_of_hello(bytes: &[u8]) -> Result<MeshId, WireError> {
     Hello::decode(bytes).map(|hello| hello.mesh)
 }
 
-/// Presents a ticket's token, or a certificate that has expired.
+/// A request to join a mesh with a ticket's token, or to renew an expired certificate.
 // No `Debug`: the token is a secret.
 #[derive(Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
@@ -62,67 +63,67 @@ pub struct JoinRequest {
     #[n(0)]
     #[cbor(with = "minicbor::bytes")]
     pub token: [u8; 32],
-    /// What the node would like to be called.
+    /// The name that the joining node requests.
     #[n(1)]
     pub name: String,
-    /// The certificate that shall be renewed; token and name do not count then.
+    /// The certificate to renew. If it is set, `token` and `name` are ignored.
     #[n(2)]
     pub certificate: Option<minicbor::bytes::ByteVec>,
 }
 
-/// What a member starts from. The joiner verifies each part on its own.
+/// The documents that a new member needs to start. The joining node verifies each one itself.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
 pub struct JoinResponse {
-    /// The mesh's first document, as it was signed.
+    /// The mesh's signed genesis document.
     #[n(0)]
     #[cbor(with = "minicbor::bytes")]
     pub genesis: Vec<u8>,
-    /// The joiner's certificate.
+    /// The joining node's certificate.
     #[n(1)]
     #[cbor(with = "minicbor::bytes")]
     pub certificate: Vec<u8>,
-    /// Delegations and revocations since.
+    /// The delegations and revocations issued since genesis.
     #[n(2)]
     pub documents: Vec<minicbor::bytes::ByteVec>,
 }
 
 impl JoinRequest {
-    /// Presents a ticket's token.
+    /// Creates a request to join with a ticket's token.
     pub fn with_token(token: [u8; 32], name: &str) -> Self {
         Self { token, name: name.to_owned(), certificate: None }
     }
 
-    /// Presents a certificate that has expired. A node of the first version takes this for
-    /// a token that it never issued.
+    /// Creates a request to renew an expired certificate. A node of the first version treats it as a token
+    /// that it never issued.
     pub fn renewal(certificate: Vec<u8>) -> Self {
         Self { token: [0; 32], name: String::new(), certificate: Some(certificate.into()) }
     }
 
-    /// Its bytes.
+    /// Encodes the request as CBOR.
     pub fn encode(&self) -> Vec<u8> {
         wire::encode(self)
     }
 
-    /// Reads a stranger's request.
+    /// Decodes a request from an unauthenticated peer.
     pub fn decode(bytes: &[u8]) -> Result<Self, WireError> {
         wire::decode_open("a join request", bytes, JOIN_REQUEST_BYTES_MAX)
     }
 }
 
 impl JoinResponse {
-    /// Its bytes.
+    /// Encodes the response as CBOR.
     pub fn encode(&self) -> Vec<u8> {
         wire::encode(self)
     }
 
-    /// Reads the answer.
+    /// Decodes a response to a join request.
     pub fn decode(bytes: &[u8]) -> Result<Self, WireError> {
         let response: Self =
-            wire::decode_open("the answer to a join request", bytes, JOIN_RESPONSE_BYTES_MAX)?;
+            wire::decode_open("the response to a join request", bytes, JOIN_RESPONSE_BYTES_MAX)?;
         if response.documents.len() > JOIN_DOCUMENTS_MAX {
             let why = format!("more than {JOIN_DOCUMENTS_MAX} trust documents");
-            return Err(WireError::Malformed { what: "the answer to a join request", why });
+            return Err(WireError::Malformed { what: "the response to a join request", why });
         }
         Ok(response)
     }

@@ -4,60 +4,60 @@ use orbweave_model::{InstanceId, NodeId, WorkloadName};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// How far an instance is.
+/// The lifecycle phase of a replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 pub enum Phase {
-    /// The slot has no holder that this node knows.
+    /// The slot has no known holder.
     Unplaced,
-    /// Claimed; nothing has begun.
+    /// The slot is claimed, but startup has not begun.
     Claimed,
-    /// The component is on its way.
+    /// The component is being fetched.
     Fetching,
-    /// The component is being compiled, or its compiled form looked up.
+    /// The component is being compiled, or looked up in the compilation cache.
     Compiling,
-    /// The instance is being made.
+    /// The component is being instantiated.
     Starting,
-    /// It answers.
+    /// The replica is serving requests.
     Running,
-    /// It finishes what it has and takes no more.
+    /// The replica is finishing its pending requests, and accepts no new ones.
     Draining,
-    /// It could not start, or ended; `describe` says why.
+    /// The replica failed to start, or exited; `describe` shows the reason.
     Failed,
-    /// Another zone keeps the slot, and its nodes know how far it is.
+    /// The slot is assigned to another zone, and only that zone's nodes know its phase.
     Elsewhere,
 }
 
-/// One slot of one workload and who holds it.
+/// One slot of a workload, and the node that holds it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct InstanceView {
     /// The workload.
     pub workload: WorkloadName,
-    /// The slot.
+    /// The slot number.
     pub slot: u32,
-    /// The holder; none while unplaced.
+    /// The node that holds the slot; `None` while it is unplaced.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node: Option<NodeId>,
-    /// The holder's name, or the zone that keeps the slot.
+    /// The holder's name, or the zone to which the slot is assigned.
     #[serde(default)]
     pub node_name: String,
-    /// How far it is.
+    /// The replica's phase.
     pub phase: Phase,
-    /// Whether it runs in the other zone that keeps it, as that zone says.
+    /// Whether the slot is assigned to another zone that reports it as running.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub elsewhere_runs: bool,
     /// The epoch of the claim.
     pub epoch: u64,
-    /// How long it has been in this phase; 0 where that is not known here. Of what other nodes hold it is
-    /// known where these were asked, with `everywhere=true`.
+    /// Milliseconds spent in the current phase; 0 if unknown. For replicas on other nodes, it is known only
+    /// with `everywhere=true`.
     pub since_ms: u64,
-    /// The generation of the specification that it runs, as far as is known here.
+    /// The generation of the specification that the replica runs, if known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub generation: Option<u64>,
-    /// The instance, where it is this node's own.
+    /// The instance id, if the replica runs on the responding node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub instance: Option<InstanceId>,
-    /// Why it is as it is, in a few words, where that is not plain.
+    /// A short explanation of the replica's state, if one is needed.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub note: String,
 }

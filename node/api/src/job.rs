@@ -1,87 +1,87 @@
-//! What the admin API says of jobs.
+//! Admin API types for jobs.
 
 use orbweave_model::{Hash, NodeId, PublicKey, WorkloadName};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// How a job is.
+/// The state of a job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum JobState {
-    /// Not all of its lots are over.
+    /// Some batches have not finished.
     Running,
-    /// Every task did what it should.
+    /// All tasks succeeded.
     Succeeded,
-    /// Of every task it is known how it ended, and some failed to the last, or had nothing to read.
+    /// The outcome of every task is known, and some failed on every attempt or had no input.
     Failed,
-    /// It was called off before all of it ran.
+    /// The job was cancelled before all tasks ran.
     Cancelled,
-    /// Of some tasks nobody can tell whether they ran: most stewards do not answer, or no
-    /// worker gave a receipt in time.
+    /// It is unknown whether some tasks ran: a majority of the coordinators is not responding, or no worker
+    /// returned a receipt in time.
     Indeterminate,
 }
 
-/// A job, as most of its stewards agree.
+/// The status of a job, as agreed by a majority of its coordinators.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct JobView {
-    /// Its name.
+    /// The job's name.
     pub name: WorkloadName,
-    /// How it is.
+    /// The job's state.
     pub state: JobState,
-    /// How many tasks it has.
+    /// Total number of tasks.
     pub tasks: u32,
-    /// Those that have an end.
+    /// Number of tasks that have an outcome.
     pub tasks_over: u32,
-    /// Those of them that ran, as their workers signed.
+    /// Number of tasks that ran, according to their workers' receipts.
     pub tasks_ran: u32,
-    /// Those of them that failed to the last, or had nothing to read.
+    /// Number of tasks that failed on every attempt or had no input.
     pub tasks_failed: u32,
-    /// How many lots they go in.
+    /// Number of batches into which the tasks are divided.
     pub lots: u32,
-    /// Lots that workers have at the moment.
+    /// Number of batches currently dispatched to workers.
     pub lots_running: u32,
-    /// Who look after it.
+    /// The job's coordinators.
     pub stewards: Vec<NodeId>,
-    /// Those of them that answered.
+    /// Number of coordinators that responded.
     pub answering: u32,
-    /// What it waits for, where a steward knows.
+    /// The reason why the job is waiting, if a coordinator reported one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub note: Option<String>,
-    /// The component.
+    /// The hash of the job's component.
     pub component: Hash,
-    /// Who handed it in.
+    /// The key of the operator that submitted the job.
     pub operator: PublicKey,
-    /// When.
+    /// The submission time, in milliseconds since the Unix epoch.
     pub created_ms: u64,
-    /// Nothing of it begins after.
+    /// The time after which no task starts, in milliseconds since the Unix epoch.
     pub deadline_ms: u64,
-    /// Its lots that are over; only where one job was asked for.
+    /// The finished batches. Included only when a single job is requested.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub ends: Vec<LotView>,
 }
 
-/// A lot that is over.
+/// A finished batch of tasks.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct LotView {
-    /// Which.
+    /// The batch number.
     pub lot: u32,
-    /// Its first task, and the one after its last.
+    /// The batch's task numbers, as a half-open range.
     pub tasks: (u32, u32),
-    /// What its worker signed; none if nobody gave a receipt.
+    /// The worker's receipt. `None` if no worker returned one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub receipt: Option<ReceiptView>,
-    /// Why there is none.
+    /// The reason why there is no receipt.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub why: Option<String>,
-    /// Whether it certainly did not run: what it should read was never written.
+    /// Whether the batch is known not to have run, because its input was never produced.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub not_run: bool,
 }
 
 impl LotView {
-    /// Tasks of it that did not do what they should, as far as that is certain.
+    /// Returns the number of the batch's tasks that are known to have failed.
     pub fn failed(&self) -> u32 {
         if self.not_run {
             return self.tasks.1 - self.tasks.0;
@@ -90,18 +90,18 @@ impl LotView {
     }
 }
 
-/// What a worker signed of a lot.
+/// A worker's signed result for a batch.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ReceiptView {
-    /// The worker.
+    /// The node that ran the batch.
     pub worker: NodeId,
     /// The blob that holds the output of each task.
     pub output: Hash,
-    /// Its size.
+    /// The size of the output blob in bytes.
     pub bytes: u64,
-    /// Tasks that failed to the last.
+    /// Number of tasks that failed on every attempt.
     pub failed: u32,
-    /// How long the lot took.
+    /// The batch's running time in milliseconds.
     pub took_ms: u64,
 }

@@ -1,4 +1,4 @@
-//! Streams of JSON, one value a line: the last ones, then those that follow.
+//! Newline-delimited JSON responses: recent values first, optionally followed by new ones.
 
 use axum::body::Body;
 use axum::response::{IntoResponse, Response};
@@ -13,48 +13,50 @@ use tokio::sync::broadcast::{self, error::RecvError};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
-/// Stands in a stream for values that came faster than the reader took them.
+/// A stream marker for values that were dropped because the reader was too slow.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Skipped {
-    /// How many.
+    /// Number of dropped values.
     pub skipped: u64,
 }
 
-/// Stands in a stream for a node that could not be asked.
+/// A stream marker for a node that could not be queried.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Missing {
-    /// Which.
+    /// The node that could not be queried.
     pub missing: NodeId,
-    /// Why.
+    /// The reason for the failure.
     pub why: String,
 }
 
-/// What other nodes say, as lines of JSON.
+/// Logs or events from other nodes, as JSON lines.
 #[derive(Debug)]
 pub struct Elsewhere {
-    /// What they remember, with its time.
+    /// The lines that the nodes had buffered, each with its timestamp.
     pub lines: Vec<(u64, Bytes)>,
-    /// What follows, where that was asked for.
+    /// Subsequent lines, if following was requested.
     pub follows: mpsc::Receiver<Bytes>,
 }
 
-fn line<T: Serialize>(value: &T) -> Result<Bytes, Infallible> {
+fn encode_line<T: Serialize>(value: &T) -> Result<Bytes, Infallible> {
     let mut bytes = serde_json::to_vec(value).unwrap_or_default();
     bytes.push(b'\n');
     Ok(bytes.into())
 }
 
-/// What follows on what is remembered, until the reader leaves or the node stops.
+/// A subscription to new values. They are streamed after the recent ones until the reader disconnects or the
+/// node stops.
 pub struct Following<T> {
-    /// Where it comes from.
+    /// The source of new values.
     pub receiver: broadcast::Receiver<T>,
-    /// Whether a line says that now it begins: that nothing was skipped.
+    /// Whether to mark the start of the new values with a [`Skipped`] line whose count is 0.
     pub is_marked: bool,
 }
 
-/// Answers with `last` and, when asked to follow, with what passes `keep`.
+/// Returns a response that streams `last` and then, if `follow` is set, the new values for which `keep`
+/// returns `true`.
 pub fn stream<T>(
     last: Vec<T>,
     follow: Option<Following<T>>,
@@ -64,12 +66,12 @@ pub fn stream<T>(
 where
     T: Serialize + Clone + Send + 'static,
 {
-    let last = stream::iter(last.into_iter().map(|value| line(&value)).collect::<Vec<_>>());
-    answer(last.chain(mark(follow.as_ref())).chain(following(follow, keep, stop)))
+    let last = stream::iter(last.into_iter().map(|value| encode_line(&value)).collect::<Vec<_>>());
+    ndjson_response(last.chain(follow_marker(follow.as_ref())).chain(follow_stream(follow, keep, stop)))
 }
 
-/// The same with what other nodes say, all in the order of their times. What one node says stays in
-/// its own order, also where its clock was set back.
+/// Like [`stream()`], but merges in the lines from other nodes by timestamp. Each node's lines keep their
+/// order, even if its clock was set back.
 pub fn merged<T>(
     last: Vec<(u64, T)>,
     elsewhere: Elsewhere,
@@ -81,29 +83,34 @@ where
     T: Serialize + Clone + Send + 'static,
 {
     let mut latest = 0;
-    let here = last.into_iter().filter_map(|(at, value)| {
+    let local = last.into_iter().filter_map(|(at, value)| {
         latest = at.max(latest);
-        Some((latest, line(&value).ok()?))
+        Some((latest, encode_line(&value).ok()?))
     });
     let Elsewhere { lines, mut follows } = elsewhere;
-    let mut lines: Vec<(u64, Bytes)> = here.chain(lines).collect();
+    let mut lines: Vec<(u64, Bytes)> = local.chain(lines).collect();
     lines.sort_by_key(|(at, _)| *at);
     let last = stream::iter(lines.into_iter().map(|(_, line)| Ok(line)));
-    let there = stream::poll_fn(move |cx| follows.poll_recv(cx).map(|line| line.map(Ok)));
-    let there = there.take_until(stop.clone().cancelled_owned());
-    answer(last.chain(mark(follow.as_ref())).chain(stream::select(following(follow, keep, stop), there)))
+    let remote = stream::poll_fn(move |cx| follows.poll_recv(cx).map(|line| line.map(Ok)));
+    let remote = remote.take_until(stop.clone().cancelled_owned());
+    ndjson_response(
+        last.chain(follow_marker(follow.as_ref()))
+            .chain(stream::select(follow_stream(follow, keep, stop), remote)),
+    )
 }
 
-fn mark<T>(follow: Option<&Following<T>>) -> impl Stream<Item = Result<Bytes, Infallible>> + Send + use<T> {
+fn follow_marker<T>(
+    follow: Option<&Following<T>>,
+) -> impl Stream<Item = Result<Bytes, Infallible>> + Send + use<T> {
     let is_marked = follow.is_some_and(|follow| follow.is_marked);
-    stream::iter(is_marked.then(|| line(&Skipped { skipped: 0 })))
+    stream::iter(is_marked.then(|| encode_line(&Skipped { skipped: 0 })))
 }
 
-fn answer(lines: impl Stream<Item = Result<Bytes, Infallible>> + Send + 'static) -> Response {
+fn ndjson_response(lines: impl Stream<Item = Result<Bytes, Infallible>> + Send + 'static) -> Response {
     ([(CONTENT_TYPE, "application/x-ndjson")], Body::from_stream(lines)).into_response()
 }
 
-fn following<T>(
+fn follow_stream<T>(
     follow: Option<Following<T>>,
     keep: impl Fn(&T) -> bool + Send + 'static,
     stop: CancellationToken,
@@ -122,10 +129,10 @@ where
                     () = stop.cancelled() => return None,
                 };
                 match received {
-                    Ok(value) if keep(&value) => return Some((line(&value), (Some(receiver), keep))),
+                    Ok(value) if keep(&value) => return Some((encode_line(&value), (Some(receiver), keep))),
                     Ok(_) => {}
                     Err(RecvError::Lagged(skipped)) => {
-                        return Some((line(&Skipped { skipped }), (Some(receiver), keep)));
+                        return Some((encode_line(&Skipped { skipped }), (Some(receiver), keep)));
                     }
                     Err(RecvError::Closed) => return None,
                 }

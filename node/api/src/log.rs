@@ -1,30 +1,32 @@
-//! What guests wrote, as a stream of lines from which their very bytes can be told.
+//! Log entries from which the exact bytes that a guest wrote can be reconstructed.
 
 use crate::types::LogLine;
 use data_encoding::BASE64;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// A [`LogLine`], and what it does not say. The bytes that the guest wrote are `raw` or `rawBase64`
-/// where there is one of these, and otherwise `text` with a line feed behind it, or without where the
-/// line `continues`.
+/// A [`LogLine`] with the data needed to reconstruct the guest's exact output.
+///
+/// The original bytes are `raw` or `rawBase64` if either is present. Otherwise they are `text`, followed by a
+/// line feed unless `continues` is set.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct LogEntry {
-    /// The line, or a piece of one that is longer than 4 KiB.
+    /// The line, or one chunk of a line that is longer than 4 KiB.
     #[serde(flatten)]
     pub line: LogLine,
-    /// Its bytes where they are text.
+    /// The original bytes, if they are valid UTF-8 and cannot be derived from the line's text.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub raw: Option<String>,
-    /// Its bytes where they are no UTF-8, in base64.
+    /// The original bytes in base64, if they are not valid UTF-8.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub raw_base64: Option<String>,
-    /// Of a piece: the number of its line, which no other line of the node has.
+    /// For a chunk of a long line: the id of that line, which is unique on the node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub piece_of: Option<u64>,
-    /// Whether more of its line follows. What was dropped does not, and a line of the host says so.
+    /// Whether another chunk of the line follows. Dropped chunks do not arrive; the host logs a line about
+    /// them instead.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub continues: bool,
 }
@@ -36,7 +38,7 @@ impl From<LogLine> for LogEntry {
 }
 
 impl LogEntry {
-    /// What was written as these bytes, of which `line` has the text.
+    /// Creates an entry for the original `bytes`, whose text is in `line`.
     pub fn new(line: LogLine, bytes: &[u8], piece_of: Option<u64>, continues: bool) -> Self {
         let mut entry = Self { piece_of, continues, ..line.into() };
         if entry.bytes() != bytes {
@@ -48,7 +50,7 @@ impl LogEntry {
         entry
     }
 
-    /// The bytes that the guest wrote.
+    /// Returns the bytes that the guest wrote.
     pub fn bytes(&self) -> Vec<u8> {
         let raw = self.raw_base64.as_ref().and_then(|raw| BASE64.decode(raw.as_bytes()).ok());
         let text = || match &self.raw {
@@ -59,7 +61,7 @@ impl LogEntry {
         raw.unwrap_or_else(text)
     }
 
-    /// What it takes in memory, about.
+    /// Returns the approximate memory size of the entry in bytes.
     pub fn size(&self) -> usize {
         let raw = |raw: &Option<String>| raw.as_ref().map_or(0, String::len);
         size_of::<Self>() + self.line.text.len() + raw(&self.raw) + raw(&self.raw_base64)
@@ -85,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_says_its_bytes_and_an_ordinary_one_no_more_than_it_did() {
+    fn entries_preserve_bytes_and_ordinary_lines_add_no_fields() {
         let cases: [(&[u8], &str, bool, &str); 6] = [
             (b"a\n", "a", false, ""),
             (b"a\r\n", "a", false, r#","raw":"a\r\n""#),
@@ -104,7 +106,7 @@ mod tests {
             assert_eq!(
                 serde_json::from_str::<LogLine>(&json).unwrap(),
                 entry.line,
-                "as older programs read it"
+                "older clients can still parse the line"
             );
         }
     }

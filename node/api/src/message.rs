@@ -1,4 +1,4 @@
-//! What the admin API says of messages: the topics of a workload, and what waits on a node.
+//! Admin API types for messaging: a workload's topics, and the queues on a node.
 
 use crate::explanation::NodeRef;
 use orbweave_model::WorkloadName;
@@ -9,49 +9,49 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct TopicsView {
-    /// Where it may publish.
+    /// The topics that the workload may publish to.
     #[serde(default)]
     pub publish: Vec<String>,
-    /// Of what one of its replicas gets each message.
+    /// The topics that the workload subscribes to. Each message is delivered to one of its replicas.
     #[serde(default)]
     pub subscribe: Vec<String>,
 }
 
-/// Messages that wait on the answering node for one workload.
+/// The messages queued on the responding node for one workload.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct QueueView {
-    /// Which gets them; none where the node knows of no subscriber, or of not all.
+    /// The recipient workload. `None` if the node knows no subscribers, or not all of them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub workload: Option<WorkloadName>,
-    /// How many there are.
+    /// Number of queued messages.
     pub messages: u64,
-    /// Their bytes.
+    /// Total size of the messages in bytes.
     pub bytes: u64,
-    /// How long ago the oldest was published.
+    /// Milliseconds since the oldest message was published.
     pub oldest_ms: u64,
-    /// Some of their topics.
+    /// A sample of the messages' topics.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub topics: Vec<String>,
-    /// Where they go.
+    /// The kind of next hop.
     pub way: WayView,
-    /// The next node on their way, if there is one.
+    /// The next node on the messages' route, if there is one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next: Option<NodeRef>,
-    /// When its next contact begins, by the clock of the answering node.
+    /// The start of the next node's next contact, on the responding node's clock.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub contact_ms: Option<u64>,
 }
 
-/// Where messages go.
+/// The next hop of queued messages.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 pub enum WayView {
-    /// To an instance on the answering node.
+    /// An instance on the responding node.
     Here,
-    /// To the next node, which is in reach.
+    /// Another node, which is currently reachable.
     Node,
-    /// To the next node, at its next contact.
+    /// Another node, during its next contact.
     Contact,
-    /// Nowhere yet: nobody is in reach who could take them.
+    /// None yet: no node that could accept the messages is reachable.
     Nowhere,
 }

@@ -5,90 +5,90 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 
-/// The zone of a node that was told none.
+/// The zone of a node that has none configured.
 pub const ZONE_DEFAULT: &str = "default";
 
 /// The state of a member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 pub enum NodeState {
-    /// Heard of in time.
+    /// The member was seen recently.
     Alive,
-    /// Missed a probe; it may still refute.
+    /// The member missed a probe, but may still refute the suspicion.
     Suspect,
-    /// On scheduled links, and out of reach as planned.
+    /// The member is on scheduled links, and is unreachable as planned.
     Dark,
-    /// On scheduled links; it was in reach, and was not heard.
+    /// The member is on scheduled links, and was not seen during a planned contact.
     Overdue,
-    /// Held for dead; its claims are being replaced.
+    /// The member was declared down, and its replicas are being replaced.
     Down,
-    /// It left in order.
+    /// The member left gracefully.
     Left,
 }
 
-/// A member, as the answering node sees it.
+/// A member, as seen by the responding node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct NodeView {
-    /// The node.
+    /// The node's id.
     pub id: NodeId,
-    /// Its name, from its certificate.
+    /// The node's name, from its certificate.
     pub name: String,
-    /// Its state.
+    /// The node's membership state.
     pub state: NodeState,
-    /// Of a dark one: when its next contact begins, in milliseconds since the Unix epoch,
-    /// if one is near.
+    /// For a dark node: the start of its next contact, in milliseconds since the Unix epoch, if one is coming
+    /// up.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub dark_until_ms: Option<u64>,
-    /// Whether it is the node that answers.
+    /// Whether this is the responding node.
     #[serde(rename = "self", default)]
     pub this: bool,
-    /// Its zone.
+    /// The node's zone.
     #[serde(default = "zone_default")]
     pub zone: String,
-    /// Whether it is on scheduled links, as a satellite.
+    /// Whether the node is on scheduled links, like a satellite.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub scheduled: bool,
-    /// Its labels.
+    /// The node's labels.
     pub labels: Labels,
-    /// Where it says that it can be reached.
+    /// The addresses that the node advertises.
     pub addresses: Vec<SocketAddr>,
-    /// What it has.
+    /// The node's total resources.
     pub capacity: Resources,
-    /// What of that is free, as far as is known here.
+    /// The node's free resources, as last known to the responding node.
     pub free: Resources,
-    /// The measured round trip, where a link is up.
+    /// The measured round-trip time in microseconds, if a link is up.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rtt_us: Option<u64>,
-    /// Its generation: one more with each start.
+    /// The node's generation, which increases with each start.
     pub generation: u64,
-    /// Whether people took it out of service.
+    /// Whether the node is open, cordoned or drained.
     #[serde(default)]
     pub service: Service,
-    /// The generation of what they said last about that; 0 before.
+    /// The generation of the node's latest cordon record; 0 if there is none.
     #[serde(default)]
     pub service_generation: u64,
-    /// When they said it, in milliseconds since 1970.
+    /// The time of the node's latest cordon record, in milliseconds since the Unix epoch.
     #[serde(default)]
     pub service_since_ms: u64,
-    /// How long ago it was heard.
+    /// Milliseconds since the node was last seen.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_heard_ms: Option<u64>,
 }
 
-/// Whether a node is a place for work.
+/// Whether a node accepts work.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Service {
-    /// It is.
+    /// The node accepts new work.
     #[default]
     Open,
-    /// It takes nothing new.
+    /// The node accepts no new work.
     Cordoned,
-    /// It takes nothing new, and what it holds goes to others.
+    /// The node accepts no new work, and its existing work moves to other nodes.
     Drained,
 }
 
-/// Where an answer is of a version before zones, all nodes were in this one.
+/// Returns the zone to assume for responses from versions that predate zones.
 pub(crate) fn zone_default() -> String {
     ZONE_DEFAULT.to_owned()
 }

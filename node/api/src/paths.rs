@@ -1,4 +1,4 @@
-//! `GET /v1/paths`: how a node is reached, and the path of each of its links.
+//! `GET /v1/paths`: the node's reachability, and the path of each of its links.
 
 use orbweave_model::NodeId;
 use schemars::JsonSchema;
@@ -10,33 +10,33 @@ use std::net::SocketAddr;
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Paths {
-    /// The node itself.
+    /// The node's own addresses and reachability.
     #[serde(flatten)]
     pub network: NetworkView,
-    /// Its peers, by name.
+    /// The path to each peer, sorted by name.
     pub peers: Vec<PeerPathView>,
 }
 
-/// How a node is reached.
+/// A node's addresses and reachability.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct NetworkView {
-    /// The addresses that it publishes, each `IP:PORT` or `NAME:PORT`.
+    /// The addresses that the node publishes, each `IP:PORT` or `NAME:PORT`.
     pub addresses: Vec<String>,
-    /// The source addresses of its packets, as peers see them.
+    /// The source addresses of the node's packets, as seen by peers.
     pub observed: Vec<SocketAddr>,
-    /// The kind of NAT in front of it.
+    /// The kind of NAT in front of the node.
     pub nat: Nat,
-    /// The rate at which it relays for each peer at most; absent if it does not relay.
+    /// The maximum rate at which the node relays for each peer. Absent if it does not relay.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub relay_bytes_per_second: Option<u64>,
-    /// Its additional TCP port for peers that cannot use UDP.
+    /// The node's additional TCP port for peers that cannot use UDP.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fallback_port: Option<u16>,
-    /// The addresses that the router forwards to it; absent without port mapping.
+    /// The addresses that the router forwards to the node. Absent without port mapping.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mapped: Option<Vec<SocketAddr>>,
-    /// The HTTP proxy that its TCP fallback uses, without credentials.
+    /// The HTTP proxy that the node's TCP fallback uses, without credentials.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub proxy: Option<String>,
     /// Advertised names that have not resolved to any address, each `NAME:PORT`.
@@ -52,7 +52,7 @@ pub enum Nat {
     None,
     /// All peers see the same translated address.
     Consistent,
-    /// The only peer sees a translated port; the kind of NAT shows with a second peer.
+    /// The only peer sees a translated port. A second peer is needed to determine the kind of NAT.
     Undetermined,
     /// Each peer sees a different port.
     Symmetric,
@@ -68,7 +68,7 @@ pub enum Nat {
 pub struct PeerPathView {
     /// The peer.
     pub peer: NodeId,
-    /// Its name.
+    /// The peer's name.
     pub name: String,
     /// The path.
     #[serde(flatten)]
@@ -81,28 +81,28 @@ pub struct PeerPathView {
 pub struct PathView {
     /// The kind of path.
     pub kind: PathKind,
-    /// Of a direct path: the peer's address.
+    /// The peer's address, for a direct path.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub address: Option<SocketAddr>,
-    /// Of a relayed path: the first relay.
+    /// The first relay, for a relayed path.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub via: Option<NodeId>,
-    /// That relay's name.
+    /// The name of the first relay.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub via_name: Option<String>,
-    /// Of a relayed path: its length.
+    /// The number of hops, for a relayed path.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hops: Option<u8>,
-    /// Of a missing path: the name of the member in between that does not relay.
+    /// If there is no path: the name of the intermediate member that does not relay.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub refused_by: Option<String>,
-    /// The reason, for programs.
+    /// The machine-readable reason for using this path.
     pub reason: PathReason,
-    /// The reason, for people.
+    /// The human-readable reason for using this path.
     pub why: String,
 }
 
-/// How packets reach a peer.
+/// The way in which packets reach a peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum PathKind {
@@ -112,14 +112,14 @@ pub enum PathKind {
     Tcp,
     /// Through another member.
     Relayed,
-    /// They do not.
+    /// There is no path.
     None,
     /// A kind that a later version added.
     #[serde(other)]
     Other,
 }
 
-/// Why a link uses its path.
+/// The reason why a link uses its path.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum PathReason {
@@ -131,7 +131,7 @@ pub enum PathReason {
     UdpFailed,
     /// Direct probes get no response.
     NoDirectPath,
-    /// The peer is alive, but the member in between does not relay.
+    /// The peer is alive, but the intermediate member does not relay.
     RelayRefused,
     /// No path of the link responds.
     Silent,
@@ -147,14 +147,14 @@ pub enum PathReason {
 }
 
 impl Paths {
-    /// The path to a peer.
-    pub fn to(&self, peer: NodeId) -> Option<&PathView> {
+    /// Returns the path to `peer`.
+    pub fn path_to(&self, peer: NodeId) -> Option<&PathView> {
         self.peers.iter().find(|view| view.peer == peer).map(|view| &view.path)
     }
 }
 
 impl NetworkView {
-    /// The NAT and the observed addresses in a few words.
+    /// Returns a short description of the NAT and the observed addresses.
     pub fn nat_text(&self) -> String {
         let seen = self.observed.first();
         match (self.nat, seen) {
@@ -168,15 +168,15 @@ impl NetworkView {
                 "peers see this node at a translated address".to_owned()
             }
             (Nat::Symmetric, Some(seen)) => {
-                format!("symmetric: each peer sees another port of {}", seen.ip())
+                format!("symmetric: each peer sees a different port of {}", seen.ip())
             }
-            (Nat::Symmetric, None) => "symmetric: each peer sees another port".to_owned(),
+            (Nat::Symmetric, None) => "symmetric: each peer sees a different port".to_owned(),
         }
     }
 }
 
 impl PathView {
-    /// A path without an address or a relay.
+    /// Creates a path without an address or a relay.
     pub fn new(kind: PathKind, reason: PathReason, why: &str) -> Self {
         Self {
             kind,
@@ -190,12 +190,12 @@ impl PathView {
         }
     }
 
-    /// `direct`, `tcp`, `via NAME` or `none`.
+    /// Returns `direct`, `tcp`, `via NAME` or `none`.
     pub fn summary(&self) -> String {
         self.via_name.as_ref().map_or_else(|| self.kind.to_string(), |relay| format!("via {relay}"))
     }
 
-    /// The summary with the address and the reason.
+    /// Returns the summary, followed by the address and the reason.
     pub fn text(&self) -> String {
         let address = self.address.map(|address| format!(" to {address}")).unwrap_or_default();
         format!("{}{address} ({})", self.summary(), self.why)

@@ -1,27 +1,27 @@
-//! Secrets in the admin API. No route answers a value.
+//! Admin API types for secrets. No route returns a secret's value.
 
 use minicbor::{Decode, Encode};
 use orbweave_model::{PublicKey, WorkloadName};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// A secret.
+/// The metadata of a secret.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct SecretView {
-    /// Its name.
+    /// The secret's name.
     pub name: String,
-    /// Counts up with each change.
+    /// The version number, which increases with each change.
     pub version: u64,
-    /// Whether the last change deleted it.
+    /// Whether the last change deleted the secret.
     pub deleted: bool,
-    /// When that was.
+    /// The time of the last change, in milliseconds since the Unix epoch.
     pub changed_ms: u64,
-    /// The node where it was set.
+    /// The node on which the secret was set.
     pub set_on: String,
-    /// Whether the node that is asked has this version.
+    /// Whether the responding node has this version.
     pub here: bool,
-    /// The workloads that name it.
+    /// The workloads that reference the secret.
     pub used_by: Vec<WorkloadName>,
 }
 
@@ -30,15 +30,15 @@ pub struct SecretView {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct SecretCopies {
-    /// The secret.
+    /// The secret's name.
     pub name: String,
-    /// Copies on the disks of reachable nodes.
+    /// Number of copies on the disks of reachable nodes.
     pub copies: u32,
-    /// Three, or the number of nodes that can keep one.
+    /// Target number of copies: three, or the number of nodes that can store one if that is lower.
     pub wanted: u32,
-    /// The names of the nodes that have one.
+    /// The names of the nodes that have a copy.
     pub nodes: Vec<String>,
-    /// The revoked key because of which workloads do not get the value.
+    /// The revoked key that causes the value to be withheld from workloads.
     pub revoked: Option<PublicKey>,
 }
 
@@ -47,9 +47,9 @@ pub struct SecretCopies {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct SecretRisk {
-    /// The secret.
+    /// The secret's name.
     pub name: String,
-    /// Copies that would remain.
+    /// Number of copies that would remain.
     pub other_copies: u32,
     /// Whether the mesh will make another copy.
     pub waiting_helps: bool,
@@ -62,7 +62,7 @@ pub struct SetSecret {
     /// The signed record.
     #[cbor(n(0), with = "minicbor::bytes")]
     pub record: Vec<u8>,
-    /// The salt and the value whose hash it names.
+    /// The salt and the value, whose hash is in the record.
     #[cbor(n(1), with = "minicbor::bytes")]
     pub salted: Vec<u8>,
 }

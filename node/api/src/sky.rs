@@ -1,4 +1,4 @@
-//! Where nodes are, when satellites can be reached, and how far nodes are from one another.
+//! Admin API types for node positions, satellite passes, and round-trip times between nodes.
 
 use orbweave_core::{RoundTrip, sky};
 use orbweave_model::{NodeId, Wall};
@@ -6,20 +6,20 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// Places, orbits and passes, by what nodes say of themselves.
+/// Ground sites, orbits and passes, computed from the data that nodes publish about themselves.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct Sky {
-    /// The time that it is told for, in milliseconds since 1970.
+    /// The time for which the data was computed, in milliseconds since the Unix epoch.
     pub at_ms: u64,
     /// Nodes on the ground.
     pub sites: Vec<SiteView>,
-    /// Nodes around the Earth.
+    /// Nodes in orbit.
     pub orbits: Vec<OrbitView>,
-    /// When satellites can be reached: the passes that are open and those of the next hours, in their order.
+    /// The current passes and those of the next few hours, in chronological order.
     pub passes: Vec<PassView>,
-    /// Nodes for which there was no room.
+    /// Number of nodes omitted because of size limits.
     #[serde(default)]
     pub left_out: usize,
 }
@@ -30,14 +30,14 @@ impl Sky {
     pub fn of(now: Wall, sky::Sky { sites, orbits, passes, left_out }: sky::Sky) -> Self {
         Self {
             at_ms: now.0,
-            sites: sites.into_iter().map(site).collect(),
-            orbits: orbits.into_iter().map(orbit).collect(),
-            passes: passes.into_iter().map(pass).collect(),
+            sites: sites.into_iter().map(site_view).collect(),
+            orbits: orbits.into_iter().map(orbit_view).collect(),
+            passes: passes.into_iter().map(pass_view).collect(),
             left_out,
         }
     }
 
-    /// Takes in what another zone tells of its own.
+    /// Merges in the data reported by another zone.
     pub fn add(&mut self, other: Sky) {
         self.sites.extend(other.sites);
         self.orbits.extend(other.orbits);
@@ -47,68 +47,68 @@ impl Sky {
     }
 }
 
-/// A place on the ground.
+/// The position of a node on the ground.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct SiteView {
     /// The node.
     pub node: NodeId,
-    /// Degrees north.
+    /// Latitude in degrees north.
     pub latitude: f64,
-    /// Degrees east.
+    /// Longitude in degrees east.
     pub longitude: f64,
-    /// It reaches satellites from here on above its horizon, in degrees.
+    /// Minimum elevation above the horizon at which the site can reach a satellite, in degrees.
     pub min_elevation: f64,
 }
 
-/// Where a satellite is, for a little more than one turn.
+/// A satellite's track over slightly more than one orbit.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct OrbitView {
     /// The node.
     pub node: NodeId,
-    /// Once around the Earth.
+    /// The orbital period in milliseconds.
     pub period_ms: u64,
-    /// When it is at the first point.
+    /// The time of the first point, in milliseconds since the Unix epoch.
     pub begins_ms: u64,
-    /// From one point to the next.
+    /// The time between consecutive points, in milliseconds.
     pub step_ms: u64,
-    /// Kilometres from the centre of the Earth, fixed to it: towards latitude and longitude 0, towards
-    /// longitude 90, and towards the north pole.
+    /// Positions in Earth-centred, Earth-fixed coordinates, in kilometres. The axes point to latitude and
+    /// longitude 0, to longitude 90, and to the north pole.
     pub points: Vec<[i32; 3]>,
 }
 
-/// A time in which a node on scheduled links can be reached.
+/// A period in which a node on scheduled links can be reached.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct PassView {
     /// The node.
     pub node: NodeId,
-    /// By whom; by any node, if nobody is named.
+    /// The ground station that can reach the node. `None` if any node can.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub station: Option<NodeId>,
-    /// From here,
+    /// The start of the pass, in milliseconds since the Unix epoch.
     pub begins_ms: u64,
-    /// to here.
+    /// The end of the pass, in milliseconds since the Unix epoch.
     pub ends_ms: u64,
-    /// How high above the station's horizon it stands halfway, in degrees, where that is computed.
+    /// The satellite's elevation above the station's horizon at mid-pass, in degrees, if it was computed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub elevation: Option<f64>,
 }
 
-/// The way between two nodes.
+/// The round-trip time between two nodes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct LinkView {
-    /// Its ends.
+    /// The two nodes.
     pub between: (NodeId, NodeId),
-    /// The round trip.
+    /// The round-trip time in microseconds.
     pub rtt_us: u64,
-    /// Whether the answering node measured it; otherwise it is an estimate.
+    /// Whether the responding node measured the time. Otherwise it is an estimate.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub measured: bool,
 }
@@ -125,7 +125,7 @@ impl LinkView {
     }
 }
 
-fn site(site: sky::Site) -> SiteView {
+fn site_view(site: sky::Site) -> SiteView {
     SiteView {
         node: site.node,
         latitude: site.latitude_deg,
@@ -134,7 +134,7 @@ fn site(site: sky::Site) -> SiteView {
     }
 }
 
-fn orbit(orbit: sky::Orbit) -> OrbitView {
+fn orbit_view(orbit: sky::Orbit) -> OrbitView {
     OrbitView {
         node: orbit.node,
         period_ms: millis(orbit.period),
@@ -144,13 +144,13 @@ fn orbit(orbit: sky::Orbit) -> OrbitView {
     }
 }
 
-fn pass(pass: sky::Pass) -> PassView {
+fn pass_view(pass: sky::Pass) -> PassView {
     PassView {
         node: pass.node,
         station: pass.station,
         begins_ms: pass.begins.0,
         ends_ms: pass.ends.0,
-        // A tenth of a degree is more than anybody needs.
+        // A precision of a tenth of a degree is sufficient.
         elevation: pass.elevation_deg.map(|degrees| (degrees * 10.0).round() / 10.0),
     }
 }

@@ -19,19 +19,20 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct StoreInfo {
-    /// Its name in the manifest.
+    /// The store's name in the manifest.
     pub name: String,
-    /// Whether it is a container of objects.
+    /// Whether this is a container of objects.
     pub container: bool,
-    /// Its limit. None if the manifest no longer names it, which makes it read-only.
+    /// The size limit in bytes. `None` if the store has been removed from the manifest, which makes it
+    /// read-only.
     pub bytes_max: Option<u64>,
-    /// Its approximate size, as it counts towards the limit.
+    /// The approximate size in bytes, as counted towards the limit.
     pub bytes: u64,
-    /// The TTL of its values.
+    /// The TTL of the store's values, in milliseconds.
     pub ttl_ms: Option<u64>,
 }
 
-/// Keys in ascending order.
+/// A page of keys in ascending order.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct KeyPage {
     /// The keys. A page before the last may be empty.

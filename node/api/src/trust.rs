@@ -8,19 +8,19 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct KeyReport {
-    /// Whether the node knows no role, member or record of the key.
+    /// Whether the key has no role, member or record that this node knows of.
     pub is_unknown: bool,
-    /// Whether the key is revoked already.
+    /// Whether the key is already revoked.
     pub is_revoked: bool,
     /// The records that depend on the key, or that its revocation has stopped.
     pub dependents: Vec<Dependent>,
-    /// The nodes of this zone whose certificates depend on it.
+    /// The nodes of this zone whose certificates depend on the key.
     pub certified_nodes: Vec<String>,
-    /// The keys that may still operate after the revocation.
+    /// The keys that keep the operator role after the revocation.
     pub operators: Vec<PublicKey>,
-    /// The keys that may still publish.
+    /// The keys that keep the publisher role after the revocation.
     pub publishers: Vec<PublicKey>,
-    /// The keys that may still admit nodes and set quotas.
+    /// The keys that may still admit nodes and set quotas after the revocation.
     pub admitters: Vec<PublicKey>,
 }
 
@@ -48,24 +48,24 @@ pub enum DependentKind {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Dependent {
-    /// Its kind.
+    /// The kind of record.
     pub kind: DependentKind,
-    /// Its name for people.
+    /// The record's human-readable name.
     pub name: String,
     /// The record's key.
     pub record_key: String,
-    /// The record's date.
+    /// The record's timestamp, in milliseconds since the Unix epoch.
     pub signed_ms: u64,
-    /// The record's body. Empty for workloads: reading a specification needs the right to make changes.
+    /// The record's body. Empty for workloads, because reading a specification requires full access.
     pub body: Vec<u8>,
     /// Whether the record's signature depends on the key.
     pub as_author: bool,
     /// Whether the workload's release depends on the key.
     pub as_publisher: bool,
-    /// Whether the workload is stopped, or the secret withheld, already.
+    /// Whether the workload is already stopped, or the secret already withheld.
     pub is_stopped: bool,
     /// Whether the mesh keeps data for the workload.
     pub has_data: bool,
-    /// The workloads that name the secret.
+    /// The workloads that reference the secret.
     pub used_by: Vec<String>,
 }

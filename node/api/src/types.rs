@@ -1,8 +1,7 @@
-//! What the admin API says, as JSON in camelCase. The same types serve the server,
-//! the client and `-o json`, so that a script and a person read the same facts.
+//! The admin API's JSON types, with camelCase field names. The server, the client and `-o json` share them,
+//! so scripts and people see the same data.
 //!
-//! A reader of a later version skips fields that it does not know; fields are
-//! added, never given another meaning.
+//! Readers ignore fields that they do not know. Fields may be added, but never change their meaning.
 
 use crate::event::Event;
 pub use crate::explanation::*;
@@ -25,53 +24,53 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-/// The node that answers, and how it sees its mesh.
+/// The status of the responding node, and its view of the mesh.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Status {
-    /// The node.
+    /// The node's id.
     pub node: NodeId,
-    /// Its name in the mesh.
+    /// The node's name in the mesh.
     pub name: String,
-    /// The mesh.
+    /// The mesh's id.
     pub mesh: MeshId,
-    /// What its founder called the mesh.
+    /// The name given to the mesh when it was created.
     pub mesh_name: String,
     /// The version of the program.
     pub version: String,
-    /// The process.
+    /// The process id.
     pub pid: u32,
-    /// Time since the node came up.
+    /// Milliseconds since the node started.
     pub uptime_ms: u64,
-    /// Peers with a link that is up.
+    /// Number of peers with an active link.
     pub peers: u32,
-    /// Members by state.
+    /// Number of members in each state.
     pub members: MemberCounts,
-    /// Where it listens.
+    /// The addresses that the node listens on.
     pub ports: Ports,
-    /// What else it was told.
+    /// The node's other settings.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub settings: Option<NodeSettings>,
-    /// Resident memory of the process.
+    /// Resident memory of the process, in bytes.
     pub memory_bytes: u64,
-    /// Routes that more than one workload names.
+    /// Routes that more than one workload declares.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub conflicts: Vec<RouteConflict>,
-    /// What is wrong with it, the worst first. `GET /v1/doctor` has what is well, too.
+    /// The node's problems, most severe first. `GET /v1/doctor` also lists the checks that passed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub findings: Vec<Finding>,
-    /// Bytes, messages and decisions since the start, by name.
+    /// Counters of bytes, messages and decisions since the node started, by name.
     pub counters: BTreeMap<String, u64>,
 }
 
-/// A route that more than one workload names: they were deployed on two sides of a
-/// partition, or by nodes that had not heard of one another's.
+/// A route that more than one workload declares. This happens if they were deployed on different sides of a
+/// partition, or through nodes that had not yet received each other's deployments.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RouteConflict {
     /// The host and the path.
     pub route: String,
-    /// The workloads in order of their names; the first answers.
+    /// The workloads, sorted by name. The first one serves the route.
     pub workloads: Vec<WorkloadName>,
 }
 
@@ -81,182 +80,182 @@ impl From<orbweave_ingress::Conflict> for RouteConflict {
     }
 }
 
-/// Members by state, the answering node among the alive.
+/// The number of members in each state. The responding node counts as alive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct MemberCounts {
-    /// Alive, those that are dark as planned among them.
+    /// Members that are alive, including those that are dark as scheduled.
     pub alive: u32,
-    /// Suspected, or overdue.
+    /// Members that are suspected or overdue.
     pub suspect: u32,
-    /// Down.
+    /// Members that are down.
     pub down: u32,
 }
 
-/// Where a node listens.
+/// The addresses that a node listens on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Ports {
     /// HTTP ingress (TCP).
     pub http: SocketAddr,
-    /// The same with TLS, where there is a certificate.
+    /// HTTPS ingress, if a TLS certificate is configured.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub https: Option<SocketAddr>,
-    /// Node to node: quinn on UDP, libp2p on TCP.
+    /// Node-to-node traffic: quinn on UDP, libp2p on TCP.
     pub mesh: SocketAddr,
-    /// The admin API on loopback, where it was asked for.
+    /// The admin API on loopback, if enabled.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub admin: Option<SocketAddr>,
 }
 
-/// What a node was told when it was started, or an earlier time.
+/// A node's settings, as given at this start or at an earlier one.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct NodeSettings {
-    /// Its zone.
+    /// The node's zone.
     #[serde(default = "zone_default")]
     pub zone: String,
-    /// Its labels.
+    /// The node's labels.
     pub labels: Labels,
-    /// What it offers.
+    /// The resources that the node offers to workloads.
     pub capacity: Resources,
-    /// Nodes that it asks first.
+    /// The peers that the node contacts first.
     pub peers: Vec<NodeId>,
-    /// Whether it looks for nodes on the local network.
+    /// Whether the node discovers peers on the local network.
     pub mdns: bool,
-    /// Whether it pushes news by gossip.
+    /// Whether the node broadcasts new records by gossip.
     pub gossip: bool,
-    /// Proxies whose word about a client counts.
+    /// Proxies that are trusted to report a client's address.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub trusted_proxies: Vec<String>,
-    /// Where the certificate of its ingress lies.
+    /// The path of the ingress's TLS certificate.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls_cert: Option<PathBuf>,
-    /// What says how its links are, where they are emulated.
+    /// The path of the file that describes the node's emulated links, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub links: Option<PathBuf>,
 }
 
-/// A workload and how far it is.
+/// A workload and its status.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct WorkloadView {
-    /// Its name.
+    /// The workload's name.
     pub name: WorkloadName,
-    /// Whose it is.
+    /// The workload's namespace.
     #[serde(default)]
     pub namespace: Namespace,
-    /// The application that it is part of.
+    /// The application that the workload belongs to.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub application: Option<WorkloadName>,
-    /// The generation of its specification.
+    /// The generation of the workload's specification.
     pub generation: u64,
-    /// The version that its release names.
+    /// The version in the workload's release.
     pub version: String,
-    /// Replicas wanted.
+    /// The desired number of replicas.
     pub replicas: u32,
-    /// Whether there is one on each node that can take it: `replicas` counts these nodes then,
-    /// those of the answering node's zone.
+    /// Whether the workload runs one replica on each eligible node. If so, `replicas` is the number of
+    /// eligible nodes in the responding node's zone.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub on_each_node: bool,
-    /// Replicas running in the view of the answering node.
+    /// Number of running replicas, as seen by the responding node.
     pub running: u32,
-    /// Whether it was deleted; the deletion is kept as a generation.
+    /// Whether the workload is deleted. The deletion is stored as a generation.
     pub deleted: bool,
-    /// The hash of its component.
+    /// The hash of the workload's component.
     pub component: Hash,
-    /// Where requests for it come in.
+    /// The workload's ingress route.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub route: Option<RouteView>,
-    /// Other workloads that name the same host and path: the first by name answers.
+    /// Other workloads with the same host and path. The first by name serves the route.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub rivals: Vec<WorkloadName>,
-    /// When this generation was submitted, in milliseconds since 1970.
+    /// The time at which this generation was submitted, in milliseconds since the Unix epoch.
     pub created_ms: u64,
-    /// The generation that runs again, because this one did not come up.
+    /// The generation that the workload was rolled back to, because this generation failed to start.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rolled_back_to: Option<u64>,
 }
 
-/// A namespace, and what its workloads have of what they may have.
+/// A namespace's quota and usage.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct QuotaView {
     /// The namespace.
     pub namespace: Namespace,
-    /// The generation of its quota; 0 where it never had one.
+    /// The generation of the quota; 0 if the namespace has never had one.
     pub generation: u64,
-    /// When that was said, in milliseconds since 1970.
+    /// The time at which the quota was set, in milliseconds since the Unix epoch.
     pub since_ms: u64,
-    /// What all its replicas together may have.
+    /// The limits on the total resources of the namespace's replicas.
     pub bounds: Bounds,
-    /// What those take that are covered, whether they run or not.
+    /// The resources of the replicas that fit within the quota, whether or not they are running.
     pub used: Resources,
-    /// Replicas that are wanted and not covered.
+    /// Number of desired replicas that exceed the quota.
     pub uncovered: u32,
 }
 
-/// Where requests for a workload come in.
+/// A workload's ingress route.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RouteView {
     /// The host name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub host: Option<String>,
-    /// The beginning of the path.
+    /// The path prefix.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub path: Option<String>,
-    /// Whether a request whose replica died is sent again.
+    /// Whether a request is retried if its replica fails.
     pub idempotent: bool,
-    /// The time that a request has, retries included.
+    /// The time limit for a request in milliseconds, including retries.
     pub deadline_ms: u64,
 }
 
-/// All that a node can say about one workload.
+/// The full details of one workload.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Describe {
-    /// What `get` says.
+    /// The summary that `get` shows.
     pub workload: WorkloadView,
-    /// Conditions on labels of nodes.
+    /// The required node labels.
     pub requires: Selector,
-    /// What each replica needs.
+    /// The resources that each replica needs.
     pub need: Resources,
-    /// The longest that one call may take.
+    /// The time limit for one call, in milliseconds.
     pub call_time_ms: u64,
-    /// Calls at once in one replica.
+    /// Maximum number of concurrent calls per replica.
     pub concurrency: u32,
     /// Environment variables of the guest.
     pub env: BTreeMap<String, String>,
-    /// What becomes of replicas while nodes do not hear one another, where the manifest says it.
+    /// The behaviour of replicas during a partition, if the manifest specifies it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub partition: Option<Contract>,
-    /// The topics that it may publish and subscribe to, where the manifest names any.
+    /// The topics that the workload may publish and subscribe to, if the manifest lists any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub messages: Option<TopicsView>,
-    /// What it may use of the world outside the mesh, where the manifest names any of it.
+    /// The resources outside the mesh that the workload may use, if the manifest lists any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub uses: Option<UsesView>,
-    /// Who lends the replicas, where each runs on one node at a time.
+    /// The lease settings and voters, if the workload is exclusive work.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub exclusive: Option<ExclusiveView>,
-    /// Who keeps the stores that its replicas share.
+    /// The voters of the stores that the workload's replicas share.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stores: Option<StoresView>,
-    /// How far the last change is, where it went to a few replicas at a time.
+    /// The progress of the latest rollout, if there is one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rollout: Option<RolloutView>,
-    /// The signed release; none once the workload was deleted.
+    /// The signed release; `None` if the workload is deleted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub release: Option<ReleaseView>,
-    /// Who holds what.
+    /// The workload's slots and their holders.
     pub instances: Vec<InstanceView>,
-    /// Exported functions, where a replica runs on the answering node.
+    /// The exported functions, if a replica runs on the responding node.
     #[serde(default)]
     pub functions: Vec<String>,
-    /// Why each node does or does not hold a replica, in words.
+    /// For each node, the reason why it does or does not hold a replica.
     pub verdicts: Vec<Verdict>,
-    /// The last events about it on the answering node, oldest first.
+    /// The responding node's recent events for the workload, oldest first.
     pub events: Vec<Event>,
 }
 
@@ -264,19 +263,20 @@ pub struct Describe {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ExclusiveView {
-    /// The nodes that lend: more than half must.
+    /// The nodes that grant leases. A lease needs a majority of them.
     pub voters: Vec<NodeId>,
-    /// For how long at a time, in milliseconds.
+    /// The lease duration in milliseconds.
     pub lease_ms: u64,
-    /// While voters are being changed: those of before, until more than half of the new ones lend.
+    /// The previous voters during a change of voters, until a majority of the new ones grants leases.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub before: Vec<NodeId>,
 }
 
 impl ExclusiveView {
-    /// What a specification says, and whether its last voters lend already.
-    pub fn of(exclusive: &Exclusive, is_lent_as_said: bool) -> Self {
-        let before = if is_lent_as_said { Vec::new() } else { exclusive.voters.clone() };
+    /// Creates the view from a specification. `is_change_complete` is whether its latest voters are already
+    /// granting leases.
+    pub fn of(exclusive: &Exclusive, is_change_complete: bool) -> Self {
+        let before = if is_change_complete { Vec::new() } else { exclusive.voters.clone() };
         Self { voters: exclusive.lenders().to_vec(), lease_ms: exclusive.lease_ms, before }
     }
 }
@@ -285,62 +285,62 @@ impl ExclusiveView {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct StoresView {
-    /// The nodes that keep them: more than half must answer.
+    /// The nodes that hold the stores. A majority of them must respond.
     pub voters: Vec<NodeId>,
-    /// While voters are being changed: those of before, until more than half of the new ones keep them.
+    /// The previous voters during a change of voters, until a majority of the new ones holds the stores.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub before: Vec<NodeId>,
-    /// Keys, where the answering node is one of them.
+    /// The number of keys, if the responding node is a voter.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub keys: Option<u64>,
-    /// Their bytes, with the values.
+    /// The total size of the keys and values in bytes, if the responding node is a voter.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bytes: Option<u64>,
 }
 
-/// What a release states.
+/// The contents of a signed release.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ReleaseView {
-    /// The name that it was signed for.
+    /// The name for which the release was signed.
     pub name: String,
     /// The version.
     pub version: String,
     /// The publisher's key.
     pub publisher: PublicKey,
-    /// Its place in the publisher's order: an older one is refused.
+    /// The publisher's sequence number. A release with an older number is rejected.
     pub sequence: u64,
-    /// Bytes of the component.
+    /// The size of the component in bytes.
     pub size: u64,
-    /// Valid from, in milliseconds since 1970.
+    /// The start of the validity period, in milliseconds since the Unix epoch.
     pub not_before_ms: u64,
-    /// Valid until, in milliseconds since 1970.
+    /// The end of the validity period, in milliseconds since the Unix epoch.
     pub expires_ms: u64,
-    /// Interfaces that it imports.
+    /// The interfaces that the component imports.
     pub imports: Vec<String>,
-    /// Interfaces that it exports.
+    /// The interfaces that the component exports.
     pub exports: Vec<String>,
 }
 
-/// Why a node does or does not hold a replica.
+/// The reason why a node does or does not hold a replica.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Verdict {
-    /// The slot, where it is about one.
+    /// The slot, if the verdict concerns a specific one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub slot: Option<u32>,
     /// The node.
     pub node: NodeId,
-    /// Its name.
+    /// The node's name.
     #[serde(default)]
     pub node_name: String,
-    /// Whether the node would do.
+    /// Whether the node is eligible to hold a replica.
     pub eligible: bool,
-    /// The reason in words.
+    /// The reason as text.
     pub text: String,
 }
 
-/// Where a line came from.
+/// The source of a log line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum LogStream {
@@ -348,7 +348,7 @@ pub enum LogStream {
     Stdout,
     /// The guest's standard error.
     Stderr,
-    /// A message of the host about the guest.
+    /// A message from the host about the guest.
     Host,
 }
 
@@ -356,27 +356,27 @@ pub enum LogStream {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct LogLine {
-    /// When, in milliseconds since 1970.
+    /// The time of the line, in milliseconds since the Unix epoch.
     pub at_ms: u64,
-    /// On which node.
+    /// The node on which the line was written.
     pub node: NodeId,
-    /// Of which workload.
+    /// The workload that wrote the line.
     pub workload: WorkloadName,
-    /// Of which instance.
+    /// The instance that wrote the line.
     pub instance: InstanceId,
-    /// Where it came from.
+    /// The stream to which the line was written.
     pub stream: LogStream,
-    /// The line, without its end.
+    /// The text, without the line terminator.
     pub text: String,
 }
 
-/// Asks for a join ticket.
+/// A request to create a join ticket.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct TicketRequest {
-    /// How many nodes may use it.
+    /// Number of nodes that may use the ticket.
     pub uses: u32,
-    /// How long it lasts.
+    /// The ticket's lifetime in milliseconds.
     pub ttl_ms: u64,
 }
 
@@ -384,21 +384,21 @@ pub struct TicketRequest {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct TicketResponse {
-    /// The ticket: whoever has it may join.
+    /// The ticket. Possession of it is sufficient to join the mesh.
     pub ticket: String,
 }
 
-/// A component that was taken in.
+/// The response to a component upload.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct BlobResponse {
-    /// Its BLAKE3 hash.
+    /// The component's BLAKE3 hash.
     pub hash: Hash,
-    /// Its size.
+    /// The component's size in bytes.
     pub size: u64,
 }
 
-/// Calls an exported function, wherever a replica runs.
+/// A request to call an exported function on any node that runs a replica.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct CallRequest {
@@ -406,20 +406,20 @@ pub struct CallRequest {
     pub workload: WorkloadName,
     /// The function: `name`, `interface.name` or `package:ns/interface.name`.
     pub function: String,
-    /// The arguments in WAVE, apart by commas.
+    /// The comma-separated arguments, in WAVE (WebAssembly Value Encoding).
     #[serde(default)]
     pub args: String,
-    /// The time that the call has.
+    /// The time limit for the call, in milliseconds.
     pub deadline_ms: u64,
 }
 
-/// What a call gave back.
+/// The result of a function call.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct CallResponse {
-    /// The result in WAVE; empty where the function has none.
+    /// The return value in WAVE; empty if the function returns nothing.
     pub result: String,
-    /// The node that ran it.
+    /// The node that ran the call.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node: Option<NodeId>,
 }

@@ -1,4 +1,4 @@
-//! What the admin API says of what a workload may use of the world outside the mesh.
+//! Admin API types for the external resources that a workload may use.
 
 use minicbor::{Decode, Encode};
 use orbweave_model::WorkloadName;
@@ -6,29 +6,30 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// What a workload may use, as its manifest grants it.
+/// The resources that a workload's manifest allows it to use.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct UsesView {
-    /// What `wasi:config` answers.
+    /// The values provided through `wasi:config`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub config: BTreeMap<String, String>,
-    /// Where it may send HTTP requests.
+    /// The allowed destinations of HTTP requests.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub http: Vec<String>,
-    /// Where it may connect over TCP.
+    /// The allowed destinations of TCP connections.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub tcp: Vec<String>,
-    /// Its key-value stores by name.
+    /// The workload's key-value stores, by name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub keyvalue: BTreeMap<String, StoreView>,
-    /// Its containers of objects by name.
+    /// The workload's object containers, by name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub blobstore: BTreeMap<String, ContainerView>,
-    /// Its folders and files by the paths that guests know.
+    /// The workload's directories and files, by their path in the guest.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub files: BTreeMap<String, FileView>,
-    /// Its secrets, each with the hosts that see it; without any it reads the value itself.
+    /// The workload's secrets, each with the hosts that it may be sent to. If there are no hosts, the
+    /// workload reads the value directly.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub secrets: BTreeMap<String, Vec<String>>,
 }
@@ -37,22 +38,22 @@ pub struct UsesView {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct StoreView {
-    /// Its server; none for one in the memory of each node.
+    /// The URL of the store's server; `None` for a store in each node's memory.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub url: Option<String>,
-    /// The name of its login.
+    /// The name of the secret that holds the credentials.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub secret: Option<String>,
 }
 
-/// A container of objects: in the mesh, in a folder of the node, or in a bucket.
+/// A container of objects, stored in the mesh, in a directory on the node, or in an S3 bucket.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ContainerView {
-    /// Of one that nodes of the mesh keep: the bytes that it may hold.
+    /// The size limit in bytes, if the container is stored in the mesh.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mesh: Option<u64>,
-    /// The name of the folder.
+    /// The name of the directory, if the container is stored on the node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub folder: Option<String>,
     /// The address of the bucket.
@@ -61,80 +62,80 @@ pub struct ContainerView {
     /// The region of the bucket.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub region: Option<String>,
-    /// The name of its login.
+    /// The name of the secret that holds the credentials.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub secret: Option<String>,
 }
 
-/// A scratch folder, or files that came with the component.
+/// A scratch directory, or files bundled with the component.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct FileView {
-    /// What a scratch folder may hold; none for files of the component, which are only read.
+    /// The size limit of a scratch directory in bytes; `None` for bundled files, which are read-only.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub scratch_bytes: Option<u64>,
 }
 
-/// How far the migration of a store is on one node that runs its workload.
+/// The progress of a store migration on one node that runs the workload.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct MigrationView {
     /// The node's name.
     pub node: String,
-    /// How far it is.
+    /// The state of the migration on the node.
     pub state: MigrationState,
-    /// Keys that are copied, by all nodes.
+    /// Number of keys copied by all nodes together.
     pub keys: u64,
-    /// Their values.
+    /// Total size of the copied values in bytes.
     pub bytes: u64,
-    /// The longest time for which this node held operations back.
+    /// The longest time for which this node paused operations, in milliseconds.
     pub paused_ms: u64,
-    /// What is wrong.
+    /// A description of the problem, if there is one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub why: Option<String>,
 }
 
-/// The states of a migration, in their order.
+/// The states of a migration, in order of progress.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize, JsonSchema)]
 pub enum MigrationState {
     /// The node is not alive.
     Down,
-    /// It did not answer, or has not heard of it.
+    /// The node did not respond, or has not received the migration.
     #[default]
     Unknown,
-    /// It tries the providers.
+    /// The node is testing the providers.
     Checking,
-    /// It can use them.
+    /// The node can use the providers.
     Checked,
-    /// It waits for the other nodes.
+    /// The node is waiting for the other nodes.
     Gathering,
-    /// Keys are copied.
+    /// Keys are being copied.
     Copying,
-    /// The old provider holds.
+    /// The migration was cancelled, and the old provider stays in use.
     Cancelled,
-    /// The new provider holds.
+    /// The migration is complete, and the new provider is in use.
     Moved,
 }
 
-/// An external provider that fails on one node.
+/// An outage of an external provider on one node.
 #[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 #[cbor(map)]
 pub struct OutageView {
-    /// The workload that uses it.
+    /// The workload that uses the provider.
     #[n(0)]
     pub workload: WorkloadName,
     /// `keyvalue.NAME` or `blobstore.NAME`.
     #[n(1)]
     pub name: String,
-    /// Its address.
+    /// The provider's address.
     #[n(2)]
     pub provider: String,
     /// The name of the node.
     #[n(3)]
     pub node: String,
-    /// The time of the first failure, in milliseconds since 1970.
+    /// The time of the first failure, in milliseconds since the Unix epoch.
     #[n(4)]
     pub since_ms: u64,
     /// The last error.

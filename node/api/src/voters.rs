@@ -12,7 +12,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// The fill, in percent, from which a store counts as nearly full.
+/// The percentage of its limit at which a store counts as nearly full.
 pub const NEARLY_FULL_PERCENT: u64 = 90;
 
 /// The voters of one workload and their data, as the responding node sees them.
@@ -23,29 +23,29 @@ pub struct GroupView {
     pub workload: WorkloadName,
     /// The name on the command line: the workload's, or `shared:NAME`.
     pub name: String,
-    /// Its namespace.
+    /// The workload's namespace.
     pub namespace: Namespace,
     /// The kind of data.
     pub kind: GroupKind,
-    /// The workload is deleted, and its data is kept. Never set for a shared store.
+    /// Whether the workload is deleted and its data kept. Never set for a shared store.
     pub deleted: bool,
     /// The workloads that use a shared store.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub users: Vec<WorkloadName>,
-    /// Identifies the current voter set.
+    /// The id of the current voter set.
     pub set: VoterSet,
     /// The current voters.
     pub voters: Vec<VoterView>,
-    /// Voters that are alive and have all data.
+    /// Number of voters that are alive and have all data.
     pub copies: usize,
-    /// The number of copies to aim for.
+    /// The target number of copies.
     pub wanted: usize,
-    /// A summary of the above.
+    /// The overall health of the group.
     pub health: Health,
     /// The change of voters in progress.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub change: Option<ChangeView>,
-    /// Why a missing copy is not being restored, or a drained voter not replaced.
+    /// The reason why a missing copy is not being restored, or a drained voter is not being replaced.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub obstacle: Option<Obstacle>,
     /// The size of each store and container.
@@ -91,7 +91,7 @@ pub enum GroupKind {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum Health {
-    /// It has all copies.
+    /// The group has all its copies.
     Healthy,
     /// All voters are ready, but there are fewer than three.
     Unreplicated,
@@ -118,24 +118,24 @@ impl fmt::Display for Health {
 pub struct VoterView {
     /// The node.
     pub id: NodeId,
-    /// Its name, or the start of its id.
+    /// The node's name, or a prefix of its id.
     pub name: String,
-    /// Its zone, if known.
+    /// The node's zone, if known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub zone: Option<String>,
-    /// Its state.
+    /// The voter's state.
     pub state: VoterState,
-    /// The percentage of the data that it has, while it is copying.
+    /// The percentage of the data that the voter has, while it is copying.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub percent: Option<u8>,
-    /// It is drained.
+    /// Whether the node is drained.
     pub drained: bool,
-    /// It runs a release that cannot take part in automatic replacement.
+    /// Whether the node runs a release that does not support automatic replacement.
     pub too_old: bool,
 }
 
 impl VoterView {
-    /// Its state for people: `ready`, `copying 40 %`, `unreachable, drained`.
+    /// Formats the voter's state, such as `ready`, `copying 40 %` or `unreachable, drained`.
     pub fn state_text(&self) -> String {
         let state = match self.state {
             VoterState::Ready => "ready".to_owned(),
@@ -152,13 +152,13 @@ impl VoterView {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum VoterState {
-    /// It is alive and has all data.
+    /// The voter is alive and has all data.
     Ready,
-    /// It is alive and is copying the data.
+    /// The voter is alive and is copying the data.
     Copying,
-    /// It is stopped, dead or cut off.
+    /// The voter is stopped, has failed, or is partitioned.
     Unreachable,
-    /// Its key is revoked.
+    /// The voter's key is revoked.
     Revoked,
 }
 
@@ -170,22 +170,22 @@ pub struct ChangeView {
     pub from: Vec<NodeId>,
     /// The new voters.
     pub to: Vec<VoterView>,
-    /// The switch is decided. Until then the previous voters serve.
+    /// Whether the switch is decided. Until then, the previous voters serve requests.
     pub decided: bool,
 }
 
 impl ChangeView {
-    /// The progress of the slowest new voter, in percent.
+    /// Returns the progress of the slowest new voter, in percent.
     pub fn percent(&self) -> u8 {
         self.to.iter().filter_map(|voter| voter.percent).min().unwrap_or(100)
     }
 }
 
-/// Why the voters stay as they are.
+/// The reason why the voters cannot be changed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum Obstacle {
-    /// No other node can become a voter. Growing from one copy takes two.
+    /// No other node can become a voter. Growing from one copy requires two spare nodes.
     NoSpareNode,
     /// A voter is unreachable, and the delay before its replacement has not passed.
     WaitingForVoter,
@@ -220,55 +220,56 @@ impl fmt::Display for Obstacle {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct UsageView {
-    /// Its name in the manifest.
+    /// The store's name in the manifest.
     pub name: String,
-    /// It is a container of objects.
+    /// Whether this is a container of objects.
     pub container: bool,
-    /// Keys or objects.
+    /// Number of keys or objects.
     pub keys: u64,
-    /// Bytes, as they count towards the limit.
+    /// The size in bytes, as counted towards the limit.
     pub bytes: u64,
-    /// The limit. None if the manifest no longer names the store.
+    /// The size limit in bytes. `None` if the store has been removed from the manifest.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bytes_max: Option<u64>,
 }
 
 impl UsageView {
-    /// The percentage of the limit that is used, rounded down.
+    /// Returns the percentage of the limit that is used, rounded down.
     pub fn fill_percent(&self) -> Option<u64> {
         self.bytes.saturating_mul(100).checked_div(self.bytes_max?)
     }
 
-    /// Whether it has reached [`NEARLY_FULL_PERCENT`].
+    /// Returns whether the usage has reached [`NEARLY_FULL_PERCENT`].
     pub fn is_nearly_full(&self) -> bool {
         self.fill_percent().is_some_and(|fill| fill >= NEARLY_FULL_PERCENT)
     }
 }
 
 impl GroupView {
-    /// Health and progress in a few words: `degraded, 2 of 3 copies, changing voters (40 %)`.
+    /// Summarizes health and progress, as in `degraded, 2 of 3 copies, changing voters (40 %)`.
     pub fn summary(&self) -> String {
         let change = self.change.as_ref().map(|change| format!(", changing voters ({} %)", change.percent()));
         format!("{}, {} of {} copies{}", self.health, self.copies, self.wanted, change.unwrap_or_default())
     }
 
-    /// How to remove an obstacle. The obstacle's `Display` is the reason.
+    /// Returns advice on removing an obstacle. The obstacle's `Display` output gives the reason.
     pub fn advice(&self, obstacle: Obstacle) -> String {
         advice::advice(self, obstacle)
     }
 
-    /// All groups. Empty for a node of a release without this route.
-    pub async fn all(client: &Client) -> Result<Vec<Self>, ClientError> {
-        Ok(found(client.get("/v1/stores").await)?.unwrap_or_default())
+    /// Fetches all groups. Returns an empty list if the node's release lacks this route.
+    pub async fn fetch_all(client: &Client) -> Result<Vec<Self>, ClientError> {
+        Ok(none_if_not_found(client.get("/v1/stores").await)?.unwrap_or_default())
     }
 
-    /// One group. None if the workload has no voters, or the node's release lacks this route.
-    pub async fn of(client: &Client, workload: &WorkloadName) -> Result<Option<Self>, ClientError> {
-        found(client.get(&format!("/v1/stores/{workload}")).await)
+    /// Fetches a workload's group. Returns `None` if the workload has no voters, or the node's release lacks
+    /// this route.
+    pub async fn fetch(client: &Client, workload: &WorkloadName) -> Result<Option<Self>, ClientError> {
+        none_if_not_found(client.get(&format!("/v1/stores/{workload}")).await)
     }
 }
 
-fn found<T>(response: Result<T, ClientError>) -> Result<Option<T>, ClientError> {
+fn none_if_not_found<T>(response: Result<T, ClientError>) -> Result<Option<T>, ClientError> {
     match response {
         Err(ClientError::Refused(error)) if error.status == StatusCode::NOT_FOUND => Ok(None),
         response => response.map(Some),
@@ -277,7 +278,7 @@ fn found<T>(response: Result<T, ClientError>) -> Result<Option<T>, ClientError> 
 
 impl From<durability::GroupReport> for GroupView {
     fn from(report: durability::GroupReport) -> Self {
-        let is_shared = SharedName::of_owner(&report.workload).is_some();
+        let is_shared = SharedName::from_owner(&report.workload).is_some();
         let voters = |voters: Vec<durability::VoterReport>| {
             let mut voters: Vec<VoterView> = voters.into_iter().map(VoterView::from).collect();
             voters.sort_by(|a, b| a.name.cmp(&b.name));

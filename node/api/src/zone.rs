@@ -1,4 +1,4 @@
-//! What the admin API says of zones: the node's own, and the others that it knows.
+//! Admin API types for zones.
 
 use crate::explanation::NodeRef;
 use crate::instance::InstanceView;
@@ -8,48 +8,48 @@ use crate::sky::Sky;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// A zone, as the answering node sees it.
+/// A zone, as seen by the responding node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ZoneView {
-    /// Its name.
+    /// The zone's name.
     pub name: String,
-    /// Whether it is the zone of the node that answers.
+    /// Whether this is the responding node's zone.
     #[serde(default)]
     pub own: bool,
-    /// Its state.
+    /// The zone's state.
     pub state: ZoneState,
-    /// Its leading gateways: one, unless it is split.
+    /// The zone's leaders: one, unless the zone is split.
     pub leaders: Vec<NodeRef>,
-    /// All its gateways that are known.
+    /// All known gateways of the zone.
     pub gateways: Vec<NodeRef>,
-    /// Its members that are alive, as its leader says.
+    /// Number of live members, as reported by the zone's leader.
     pub members: u32,
-    /// Replicas that it keeps by its allotments.
+    /// Number of replicas assigned to the zone.
     pub replicas: u32,
-    /// Of these, the ones that run.
+    /// Number of assigned replicas that are running.
     pub running: u32,
 }
 
-/// What is in a zone, as one of its members sees it.
+/// The nodes and replicas of a zone, as reported by one of its members.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct ZoneContent {
-    /// The zone.
+    /// The zone's name.
     pub zone: String,
-    /// When it was told, in milliseconds since 1970.
+    /// The time of the report, in milliseconds since the Unix epoch.
     pub at_ms: u64,
-    /// Its nodes.
+    /// The zone's nodes.
     pub nodes: Vec<NodeView>,
-    /// The replicas that they hold.
+    /// The replicas that the zone's nodes hold.
     pub instances: Vec<InstanceView>,
-    /// Where they are.
+    /// The positions, orbits and passes of the zone's nodes.
     pub sky: Sky,
 }
 
 impl ZoneContent {
-    /// A zone with these nodes and replicas.
+    /// Creates a report of a zone's nodes and replicas.
     pub fn new(
         zone: String,
         at_ms: u64,
@@ -64,10 +64,10 @@ impl ZoneContent {
 /// The state of a zone.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 pub enum ZoneState {
-    /// Its gateways are heard, and follow one leader.
+    /// The zone's gateways are reachable, and follow one leader.
     Alive,
-    /// Its gateways are heard, and do not follow one leader.
+    /// The zone's gateways are reachable, but follow different leaders.
     Split,
-    /// None of its gateways is heard; its replicas are taken over.
+    /// None of the zone's gateways is reachable. Other zones take over its replicas.
     Lost,
 }

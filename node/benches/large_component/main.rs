@@ -1,11 +1,11 @@
-//! How soon a large component answers after `deploy`, beside what compiling it and copying it take by
-//! themselves, and how soon it answers on a second node of the machine, which need not compile it.
+//! Measures the time from `deploy` to a large component's first response, compared with compiling and copying
+//! it alone. Also measures that time on a second node of the same machine, which should not need to compile.
 //!
-//! `cargo bench -p orbweave --bench large_component -- FILE` (by hand; figures in docs/PERFORMANCE.md),
-//! with an HTTP service such as `python-service.wasm` of `components/toolchains/build`. It fails beyond
-//! its limit, and where the second node compiled.
+//! Run manually with `cargo bench -p orbweave --bench large_component -- FILE`, where FILE is an HTTP service
+//! such as `python-service.wasm` from `components/toolchains/build`; results are in docs/PERFORMANCE.md.
+//! Fails if the limit is exceeded or the second node compiled.
 
-#[allow(dead_code, unused_imports, reason = "the tests use all of it, this bench a part")]
+#[allow(dead_code, unused_imports, reason = "this bench uses only part of the test support code")]
 #[path = "../../tests/mesh/support/mod.rs"]
 mod support;
 
@@ -21,32 +21,32 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use wasmtime::{Config, Engine};
 
-/// What the first answer may take, in the time of compiling and copying.
+/// Maximum time to the first response, as a multiple of the time to compile and copy.
 const RATIO_MAX: f64 = 1.3;
-/// By then it never answers.
-const ANSWER_TIME_MAX: Duration = secs(300);
+/// Timeout for the first response.
+const RESPONSE_TIMEOUT: Duration = secs(300);
 
-/// Measures how soon a large component answers on a first node, and on a second one
+/// Measures the time to a large component's first response on one node, then on a second
 #[derive(Parser)]
 struct Args {
-    /// A component that answers HTTP requests
+    /// A component that serves HTTP requests
     component: PathBuf,
-    /// End with one line of JSON
+    /// Print a final line of JSON
     #[arg(long)]
     json: bool,
 }
 
-/// Seconds, and what they come to.
+/// The benchmark's results. Times are in seconds.
 #[derive(Serialize)]
 struct Outcome {
     bytes: usize,
-    /// wasmtime itself, in this process, on all cores.
+    /// Time to compile with wasmtime alone, in this process and on all cores.
     compile: f64,
-    /// Over a connection on loopback.
+    /// Time to copy the component over a loopback connection.
     copy: f64,
-    /// From the command `deploy` to the first answer of a node that had to fetch it.
+    /// Time from `deploy` to the first response, on a node that had to fetch the component.
     first_node: f64,
-    /// The same of another node of the machine, afterwards.
+    /// Time from a later `deploy` to the first response, on another node of the same machine.
     second_node: f64,
     second_node_compiled: bool,
 }
@@ -56,19 +56,19 @@ impl Outcome {
         self.first_node / (self.compile + self.copy)
     }
 
-    fn is_good(&self) -> bool {
+    fn passed(&self) -> bool {
         self.ratio() <= RATIO_MAX && !self.second_node_compiled
     }
 }
 
 #[tokio::main]
 async fn main() -> ExitCode {
-    // Cargo says `--bench` to every bench.
+    // Cargo passes `--bench` to every bench.
     let args = Args::parse_from(std::env::args().filter(|arg| arg != "--bench"));
     let wasm = match std::fs::read(&args.component) {
         Ok(wasm) => wasm,
         Err(e) => {
-            eprintln!("cannot read {}: {e}; name it by its whole path", args.component.display());
+            eprintln!("cannot read {}: {e}; use an absolute path", args.component.display());
             return ExitCode::from(2);
         }
     };
@@ -77,26 +77,32 @@ async fn main() -> ExitCode {
     if args.json {
         println!("{}", serde_json::to_string(&outcome).expect("plain data"));
     }
-    if outcome.is_good() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    if outcome.passed() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
 async fn measure(component: &std::path::Path, wasm: Vec<u8>) -> Outcome {
-    let copy = copying(&wasm).await.expect("a connection on loopback").as_secs_f64();
-    let compile = compiling(&wasm).as_secs_f64();
+    let copy = time_loopback_copy(&wasm).await.expect("a connection on loopback").as_secs_f64();
+    let compile = time_compile(&wasm).as_secs_f64();
     let mesh = Mesh::start(&[("n1", &["--label=place=one"]), ("n2", &["--label=place=two"])]).await;
     let [one, two] = &mesh.nodes[..] else { unreachable!("two nodes were started") };
-    // Nodes that have just met wait some seconds before they place anything.
+    // Newly connected nodes wait a few seconds before they place replicas, so warm up first.
     one.deploy(&manifest("hello", "hello-http", "replicas: each-node\nroute: { host: hello.mesh }\n")).await;
-    mesh.settled("hello", 2, &mesh.ids().await, secs(60)).await;
-    // The command is given to one node and the service runs on the other, which fetches it.
-    let first_node = answering(one, two, "two", component).await.as_secs_f64();
-    let second_node = answering(one, one, "one", component).await.as_secs_f64();
-    let second_node_compiled = !was_found_compiled(&one.events().await, "one");
+    mesh.wait_for_replicas("hello", 2, &mesh.ids().await, secs(60)).await;
+    // Deploy through one node and run the service on the other, which must fetch the component.
+    let first_node = time_to_first_response(one, two, "two", component).await.as_secs_f64();
+    let second_node = time_to_first_response(one, one, "one", component).await.as_secs_f64();
+    let second_node_compiled = !used_compile_cache(&one.events().await, "one");
     Outcome { bytes: wasm.len(), compile, copy, first_node, second_node, second_node_compiled }
 }
 
-/// From the command to the first answer at the node in this place.
-async fn answering(told: &Node, at: &Node, place: &str, component: &std::path::Path) -> Duration {
+/// Deploys through `deployer` to the node with the label `place`, and returns the time until `target` first
+/// responds.
+async fn time_to_first_response(
+    deployer: &Node,
+    target: &Node,
+    place: &str,
+    component: &std::path::Path,
+) -> Duration {
     let host = format!("{place}.mesh");
     let manifest = format!(
         "apiVersion: orbweave.dev/v1alpha1\nkind: Service\nmetadata:\n  name: {place}\nspec:\n  \
@@ -104,42 +110,45 @@ async fn answering(told: &Node, at: &Node, place: &str, component: &std::path::P
          route: {{ host: {host} }}\n",
         component.display()
     );
-    let file = told.dir.path().join(format!("{place}.yaml"));
+    let file = deployer.dir.path().join(format!("{place}.yaml"));
     std::fs::write(&file, manifest).expect("the manifest is written");
-    let begun = Instant::now();
-    told.run(&["deploy", "-f", file.to_str().expect("a path in UTF-8")]).await.ok();
-    at.answers(&host, ANSWER_TIME_MAX).await;
-    begun.elapsed()
+    let started = Instant::now();
+    deployer.run(&["deploy", "-f", file.to_str().expect("a path in UTF-8")]).await.ok();
+    target.wait_for_response(&host, RESPONSE_TIMEOUT).await;
+    started.elapsed()
 }
 
-fn was_found_compiled(events: &[Event], workload: &str) -> bool {
-    let of_it = |event: &&Event| event.workload.as_ref().is_some_and(|name| name.as_str() == workload);
-    let mut compiled = events.iter().filter(of_it).filter(|event| event.kind == EventKind::Compiled);
+fn used_compile_cache(events: &[Event], workload: &str) -> bool {
+    let is_for_workload =
+        |event: &&Event| event.workload.as_ref().is_some_and(|name| name.as_str() == workload);
+    let mut compiled =
+        events.iter().filter(is_for_workload).filter(|event| event.kind == EventKind::Compiled);
     compiled.all(|event| event.text.contains("found compiled"))
 }
 
-/// The code that nodes make, by wasmtime alone.
-fn compiling(wasm: &[u8]) -> Duration {
+/// Returns the time that wasmtime alone takes to compile the component, with the same code settings as a
+/// node.
+fn time_compile(wasm: &[u8]) -> Duration {
     let mut config = Config::new();
     config.concurrency_support(false).epoch_interruption(true);
     let engine = Engine::new(&config).expect("a configuration of wasmtime");
-    let begun = Instant::now();
+    let started = Instant::now();
     engine.precompile_component(wasm).expect("a component that compiles");
-    begun.elapsed()
+    started.elapsed()
 }
 
-async fn copying(bytes: &[u8]) -> std::io::Result<Duration> {
+async fn time_loopback_copy(bytes: &[u8]) -> std::io::Result<Duration> {
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let mut sender = TcpStream::connect(listener.local_addr()?).await?;
     let (mut receiver, _) = listener.accept().await?;
-    let begun = Instant::now();
+    let started = Instant::now();
     let mut received = Vec::with_capacity(bytes.len());
     let send = async {
         sender.write_all(bytes).await?;
         sender.shutdown().await
     };
     tokio::try_join!(send, receiver.read_to_end(&mut received))?;
-    Ok(begun.elapsed())
+    Ok(started.elapsed())
 }
 
 impl fmt::Display for Outcome {
@@ -149,11 +158,11 @@ impl fmt::Display for Outcome {
         writeln!(f, "copied over loopback                {:>7.2} s", self.copy)?;
         writeln!(
             f,
-            "first answer after `deploy`         {:>7.2} s, {:.2} times both (limit {RATIO_MAX})",
+            "first response after `deploy`       {:>7.2} s, {:.2} times their sum (limit {RATIO_MAX})",
             self.first_node,
             self.ratio()
         )?;
-        let how = if self.second_node_compiled { "it COMPILED again" } else { "it found it compiled" };
-        write!(f, "the same on a second node           {:>7.2} s, {how}", self.second_node)
+        let how = if self.second_node_compiled { "COMPILED again" } else { "used the compile cache" };
+        write!(f, "first response on a second node     {:>7.2} s, {how}", self.second_node)
     }
 }

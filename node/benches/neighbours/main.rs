@@ -1,76 +1,79 @@
-//! What a neighbour's requests take while other guests of the same node take more than
-//! they may: the latency of paced requests, alone and beside each of them, in turns.
+//! Noisy-neighbour benchmark: measures the latency of paced requests to one service, alternately alone and
+//! while other guests on the same node try to exceed their resource limits.
 //!
-//! `cargo bench -p orbweave --bench neighbours` (by hand; figures in docs/PERFORMANCE.md).
+//! Run manually with `cargo bench -p orbweave --bench neighbours`; results are in docs/PERFORMANCE.md.
 
-#[allow(dead_code, unused_imports, reason = "the tests use all of it, this bench a part")]
+#[allow(dead_code, unused_imports, reason = "this bench uses only part of the test support code")]
 #[path = "../../tests/mesh/support/mod.rs"]
 mod support;
 
 use std::net::SocketAddr;
 use std::time::Duration;
-use support::{Keys, Mesh, Node, compile_bomb, manifest, web};
+use support::{Keys, Mesh, Node, compile_bomb, http_request, manifest};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
 const ROUNDS: usize = 5;
-const SPAN: Duration = Duration::from_secs(6);
-/// What a burden of before still does is over after this.
-const SETTLE: Duration = Duration::from_secs(1);
-/// Two hundred requests a second: far from what a node can answer, so that waiting shows.
-const PACE: Duration = Duration::from_millis(5);
+const MEASURE_TIME: Duration = Duration::from_secs(6);
+/// Delay before each measurement, which lets the previous load finish.
+const SETTLE_TIME: Duration = Duration::from_secs(1);
+/// Interval between requests. 200 requests per second is far below a node's capacity, so that added delays
+/// are visible.
+const REQUEST_INTERVAL: Duration = Duration::from_millis(5);
 const LOOPS: usize = 8;
-const GORGES: usize = 2;
-/// Compiles for minutes, and is stopped after one.
+const ALLOCATING_CALLERS: usize = 2;
+/// Size of the compile bomb, which would take minutes to compile and is stopped after one minute.
 const BOMB_BLOCKS: u64 = 100_000;
 
-/// What the spans of one kind took: the median and the 99th percentile of each, and how
-/// many requests failed in all. Spans are compared by their medians, since one disturbance
-/// of the machine would fill the upper hundredth of them all.
+/// Latencies under one kind of load: the median and 99th percentile of each measurement period, and the total
+/// number of failed requests. Results are aggregated by the median over periods, since one disturbance of the
+/// machine would dominate a pooled 99th percentile.
 #[derive(Default)]
-struct Spans {
+struct LatencyStats {
     p50: Vec<f64>,
     p99: Vec<f64>,
     failed: usize,
 }
 
-fn at(sorted: &[f64], of_thousand: usize) -> f64 {
-    sorted.get(sorted.len().saturating_sub(1) * of_thousand / 1_000).copied().unwrap_or(f64::NAN)
+fn quantile(sorted: &[f64], per_mille: usize) -> f64 {
+    sorted.get(sorted.len().saturating_sub(1) * per_mille / 1_000).copied().unwrap_or(f64::NAN)
 }
 
 fn median(values: &mut [f64]) -> f64 {
     values.sort_unstable_by(f64::total_cmp);
-    at(values, 500)
+    quantile(values, 500)
 }
 
-/// Asks the neighbour at its pace; a late answer delays no later request.
-async fn measure(to: SocketAddr, spans: &mut Spans) {
-    tokio::time::sleep(SETTLE).await;
-    let (mut pace, end) = (interval(PACE), Instant::now() + SPAN);
+/// Sends requests to the measured service at a fixed rate for one period. A slow response does not delay
+/// later requests.
+async fn measure(to: SocketAddr, stats: &mut LatencyStats) {
+    tokio::time::sleep(SETTLE_TIME).await;
+    let (mut pace, end) = (interval(REQUEST_INTERVAL), Instant::now() + MEASURE_TIME);
     pace.set_missed_tick_behavior(MissedTickBehavior::Burst);
-    let mut asked = JoinSet::new();
+    let mut requests = JoinSet::new();
     while Instant::now() < end {
         let due = pace.tick().await;
-        asked.spawn(async move {
-            let good = web(to, "hello.mesh", "/", "").await.is_ok_and(|answer| answer.status == 200);
-            (good, due.elapsed())
+        requests.spawn(async move {
+            let succeeded =
+                http_request(to, "hello.mesh", "/", "").await.is_ok_and(|response| response.status == 200);
+            (succeeded, due.elapsed())
         });
     }
-    let answers = asked.join_all().await;
-    spans.failed += answers.iter().filter(|(good, _)| !good).count();
-    let mut times: Vec<f64> = answers.iter().map(|(_, took)| took.as_secs_f64() * 1e3).collect();
+    let responses = requests.join_all().await;
+    stats.failed += responses.iter().filter(|(succeeded, _)| !succeeded).count();
+    let mut times: Vec<f64> = responses.iter().map(|(_, elapsed)| elapsed.as_secs_f64() * 1e3).collect();
     times.sort_unstable_by(f64::total_cmp);
-    spans.p50.push(at(&times, 500));
-    spans.p99.push(at(&times, 990));
+    stats.p50.push(quantile(&times, 500));
+    stats.p99.push(quantile(&times, 990));
 }
 
-/// So many callers who ask a guest again and again.
-fn burden(at: SocketAddr, host: &'static str, callers: usize) -> JoinSet<()> {
+/// Starts `callers` tasks that each send requests to a guest in a loop.
+fn spawn_load(ingress: SocketAddr, host: &'static str, callers: usize) -> JoinSet<()> {
     let mut all = JoinSet::new();
     for _ in 0..callers {
         all.spawn(async move {
             loop {
-                let _ = web(at, host, "/", "").await;
+                let _ = http_request(ingress, host, "/", "").await;
             }
         });
     }
@@ -78,7 +81,7 @@ fn burden(at: SocketAddr, host: &'static str, callers: usize) -> JoinSet<()> {
 }
 
 async fn deploy_bomb(node: &Node) {
-    let keys = Keys::of(node).await;
+    let keys = Keys::load(node).await;
     let bomb = compile_bomb(BOMB_BLOCKS);
     node.upload(&bomb).await.expect("uploaded");
     let release = keys.statement("bomb", &bomb).sign(&keys.publisher);
@@ -97,37 +100,37 @@ async fn main() {
         );
         node.deploy(&manifest(guest, guest, &spec)).await;
     }
-    let at = node.ingress();
-    let [mut alone, mut loops, mut gorges, mut bomb] = <[Spans; 4]>::default();
-    measure(at, &mut Spans::default()).await;
+    let ingress = node.ingress();
+    let [mut alone, mut loops, mut allocations, mut bomb] = <[LatencyStats; 4]>::default();
+    measure(ingress, &mut LatencyStats::default()).await;
     for _ in 0..ROUNDS {
-        measure(at, &mut alone).await;
-        let spinning = burden(at, "spin-forever.mesh", LOOPS);
-        measure(at, &mut loops).await;
+        measure(ingress, &mut alone).await;
+        let spinning = spawn_load(ingress, "spin-forever.mesh", LOOPS);
+        measure(ingress, &mut loops).await;
         drop(spinning);
-        measure(at, &mut alone).await;
-        let gorging = burden(at, "allocate-without-end.mesh", GORGES);
-        measure(at, &mut gorges).await;
-        drop(gorging);
+        measure(ingress, &mut alone).await;
+        let allocating = spawn_load(ingress, "allocate-without-end.mesh", ALLOCATING_CALLERS);
+        measure(ingress, &mut allocations).await;
+        drop(allocating);
     }
     deploy_bomb(node).await;
     for _ in 0..ROUNDS {
-        measure(at, &mut bomb).await;
+        measure(ingress, &mut bomb).await;
     }
     let base = median(&mut alone.p99);
     println!(
-        "a neighbour's requests, {:.0} a second: p50, p99 in ms, p99 against alone",
-        1.0 / PACE.as_secs_f64()
+        "latency at {:.0} requests/s: p50 and p99 in ms, and p99 relative to running alone",
+        1.0 / REQUEST_INTERVAL.as_secs_f64()
     );
     let rows = [
         ("alone", alone),
         ("beside 8 endless loops", loops),
-        ("beside 2 that allocate without end", gorges),
+        ("beside 2 endless allocators", allocations),
         ("beside a compile bomb", bomb),
     ];
-    for (what, mut spans) in rows {
-        let (middle, high) = (median(&mut spans.p50), median(&mut spans.p99));
-        let failed = spans.failed;
-        println!("{what:36} {middle:7.2} {high:7.2}   {:5.2}x   {failed} failed", high / base);
+    for (what, mut stats) in rows {
+        let (p50, p99) = (median(&mut stats.p50), median(&mut stats.p99));
+        let failed = stats.failed;
+        println!("{what:36} {p50:7.2} {p99:7.2}   {:5.2}x   {failed} failed", p99 / base);
     }
 }

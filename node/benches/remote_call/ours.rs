@@ -1,4 +1,4 @@
-//! Two nodes' networks, linked, and a service on one of them.
+//! The Orbweave side of the benchmark: two linked node networks, one of which runs a service.
 
 use orbweave_model::{Hash, MeshId, NodeId, Wall, WorkloadName};
 use orbweave_net::{
@@ -21,23 +21,23 @@ use tokio::sync::{mpsc, watch};
 pub const INTERFACE: &str = "orbweave:examples/greeter";
 pub const FUNCTION: &str = "greet";
 const FULL_NAME: &str = "orbweave:examples/greeter.greet";
-const WITHIN: Duration = Duration::from_secs(5);
+const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 const NOW: Wall = Wall(1_800_000_000_000);
 
-/// The committed component.
+/// Returns the bytes of the checked-in `greeter` component.
 pub fn greeter() -> Vec<u8> {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../components/dist/greeter.wasm");
     std::fs::read(path).expect("components/dist/greeter.wasm")
 }
 
-/// A string of less than 128 bytes as an argument list.
-pub fn encoded(text: &str) -> Values {
+/// Encodes a string shorter than 128 bytes as an argument list.
+pub fn encode_args(text: &str) -> Values {
     let length = u8::try_from(text.len()).ok().filter(|&n| n < 0x80).expect("a short text");
     Values::Encoded([&[length], text.as_bytes()].concat())
 }
 
-/// The greeter, verified, compiled in a child and started.
-pub async fn service() -> Service {
+/// Verifies the greeter, compiles it in a child process and starts it.
+pub async fn start_service() -> Service {
     let cache = tempfile::tempdir().expect("a directory");
     let runtime = Runtime::new(RuntimeConfig {
         cache_dir: cache.path().to_owned(),
@@ -48,12 +48,12 @@ pub async fn service() -> Service {
         instances_max: 256,
     });
     let runtime = runtime.expect("a runtime");
-    let loaded = runtime.load(&verified(greeter())).await.expect("compiled");
-    let limits = InstanceLimits { memory_bytes: 64 << 20, call_time: WITHIN, concurrent: 16 };
+    let loaded = runtime.load(&verified_component(greeter())).await.expect("compiled");
+    let limits = InstanceLimits { memory_bytes: 64 << 20, call_time: CALL_TIMEOUT, concurrent: 16 };
     runtime.start(&loaded, limits, Vec::new(), Arc::new(|_| {})).expect("started")
 }
 
-fn verified(wasm: Vec<u8>) -> Component {
+fn verified_component(wasm: Vec<u8>) -> Component {
     let (root, publisher) = (SecretKey::from_bytes([1; 32]), SecretKey::from_bytes([2; 32]));
     let genesis = Genesis {
         name: "bench".into(),
@@ -84,9 +84,9 @@ fn verified(wasm: Vec<u8>) -> Component {
     release.expect("a release").check_component(wasm).expect("its component")
 }
 
-/// One end, as the node's ingress sees it.
+/// One end of the link, implementing the `Mesh` trait that a node's ingress uses.
 #[derive(Clone)]
-pub struct End {
+pub struct LinkEnd {
     net: Net,
     service: Option<Service>,
     routes: Arc<RouteTable>,
@@ -94,7 +94,7 @@ pub struct End {
     route_changes: Arc<watch::Sender<u64>>,
 }
 
-impl Mesh for End {
+impl Mesh for LinkEnd {
     type Send = SendStream;
     type Recv = RecvStream;
     type Service = Service;
@@ -124,11 +124,11 @@ impl Mesh for End {
     }
 }
 
-/// Lets everybody in, and serves streams as the node's gate does.
+/// A gate that admits every peer, and serves streams as a real node's gate does.
 #[derive(Default)]
-struct Open(OnceLock<End>);
+struct OpenGate(OnceLock<LinkEnd>);
 
-impl Gate for Open {
+impl Gate for OpenGate {
     fn hello(&self) -> Vec<u8> {
         Vec::new()
     }
@@ -153,7 +153,7 @@ impl Gate for Open {
     }
 }
 
-async fn network(n: u8, gate: Arc<Open>) -> (Net, mpsc::Receiver<NetEvent>, TempDir) {
+async fn start_network(n: u8, gate: Arc<OpenGate>) -> (Net, mpsc::Receiver<NetEvent>, TempDir) {
     let dir = tempfile::tempdir().expect("a directory");
     let started = Net::start(NetConfig {
         secret: SecretKey::from_bytes([n; 32]),
@@ -169,49 +169,50 @@ async fn network(n: u8, gate: Arc<Open>) -> (Net, mpsc::Receiver<NetEvent>, Temp
     (net, events, dir)
 }
 
-/// Calls from one node to the service on another.
+/// A client on one node that calls the service on another.
 pub struct Caller {
-    end: End,
+    end: LinkEnd,
     workload: WorkloadName,
     _dirs: [TempDir; 2],
 }
 
 impl Caller {
-    pub async fn ask(&self, args: &Values) -> Values {
-        let called = invoke::call(&self.end, &self.workload, FULL_NAME, args, WITHIN).await;
-        called.expect("an answer").result
+    pub async fn call(&self, args: &Values) -> Values {
+        let called = invoke::call(&self.end, &self.workload, FULL_NAME, args, CALL_TIMEOUT).await;
+        called.expect("a response").result
     }
 }
 
-/// A caller on `clients`, linked to the service's node on `servers`.
-pub fn linked(
+/// Returns a caller that runs on `clients` and is linked to the service's node, which runs on `servers`.
+pub fn connect_caller(
     clients: &tokio::runtime::Runtime,
     servers: &tokio::runtime::Runtime,
     service: Service,
 ) -> Caller {
     let workload: WorkloadName = "greeter".parse().expect("a name");
-    let gate = Arc::new(Open::default());
-    let (there, mut there_events, there_dir) = servers.block_on(network(2, Arc::clone(&gate)));
-    let (here, mut here_events, here_dir) = clients.block_on(network(1, Arc::default()));
-    let replica = Replica { node: there.id(), slot: 0, rtt_us: 100 };
-    let (replicas, beyond) = (vec![replica], Vec::new());
-    let entry = RouteEntry { name: workload.clone(), http: None, deadline: WITHIN, replicas, beyond };
+    let gate = Arc::new(OpenGate::default());
+    let (server_net, mut server_events, server_dir) = servers.block_on(start_network(2, Arc::clone(&gate)));
+    let (client_net, mut client_events, client_dir) = clients.block_on(start_network(1, Arc::default()));
+    let replica = Replica { node: server_net.id(), slot: 0, rtt_us: 100 };
+    let (replicas, remote) = (vec![replica], Vec::new());
+    let entry =
+        RouteEntry { name: workload.clone(), http: None, deadline: CALL_TIMEOUT, replicas, beyond: remote };
     let routes = Arc::new(RouteTable::new([entry]));
-    let end = |net, service| End {
+    let end = |net, service| LinkEnd {
         net,
         service,
         routes: Arc::clone(&routes),
         traffic: Traffic::new(1, |_| ()),
         route_changes: Arc::new(watch::Sender::new(0)),
     };
-    let address = there.local_address().expect("an address");
-    let peer = PeerAddress { node: there.id(), addresses: vec![address] };
-    drop(gate.0.set(end(there, Some(service))));
+    let address = server_net.local_address().expect("an address");
+    let peer = PeerAddress { node: server_net.id(), addresses: vec![address] };
+    drop(gate.0.set(end(server_net, Some(service))));
     clients.block_on(async {
-        here.dial(peer);
-        while !matches!(here_events.recv().await, Some(NetEvent::LinkUp { .. })) {}
+        client_net.dial(peer);
+        while !matches!(client_events.recv().await, Some(NetEvent::LinkUp { .. })) {}
     });
-    servers.spawn(async move { while there_events.recv().await.is_some() {} });
-    clients.spawn(async move { while here_events.recv().await.is_some() {} });
-    Caller { end: end(here, None), workload, _dirs: [here_dir, there_dir] }
+    servers.spawn(async move { while server_events.recv().await.is_some() {} });
+    clients.spawn(async move { while client_events.recv().await.is_some() {} });
+    Caller { end: end(client_net, None), workload, _dirs: [client_dir, server_dir] }
 }

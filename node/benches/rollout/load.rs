@@ -1,71 +1,71 @@
-//! The load: requests at a fixed pace to the ingresses of all nodes in turn, whatever the
-//! answers do (an open loop).
+//! Open-loop load generator: sends requests at a fixed rate to the ingress of each node in round-robin order,
+//! without waiting for responses.
 
 use crate::HOST;
-use crate::support::web;
+use crate::support::http_request;
 use std::net::SocketAddr;
 use std::time::Duration;
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{Instant, interval};
 use tokio_util::sync::CancellationToken;
 
-/// Requests a second.
+/// Requests per second.
 pub const RATE: u32 = 200;
 
-/// A request and what came of it.
+/// The timing and outcome of one request.
 pub struct Exchange {
-    /// When it was to be sent.
+    /// Time at which the request was scheduled to be sent.
     pub due: Instant,
-    /// From then until its answer was there in full.
-    pub took: Duration,
-    /// Why it has no answer, or another one than a success.
+    /// Time from `due` until the complete response was received.
+    pub latency: Duration,
+    /// The error, if the request got no response or an unsuccessful one.
     pub failure: Option<String>,
 }
 
-/// Sends until it is ended.
+/// A background task that sends requests until it is stopped.
 pub struct Load {
-    enough: CancellationToken,
-    sending: JoinHandle<Vec<Exchange>>,
+    cancel: CancellationToken,
+    task: JoinHandle<Vec<Exchange>>,
 }
 
 impl Load {
-    pub fn begin(ingresses: Vec<SocketAddr>) -> Self {
-        let enough = CancellationToken::new();
-        let sending = tokio::spawn(send(ingresses, enough.clone()));
-        Self { enough, sending }
+    pub fn start(ingresses: Vec<SocketAddr>) -> Self {
+        let cancel = CancellationToken::new();
+        let task = tokio::spawn(send_requests(ingresses, cancel.clone()));
+        Self { cancel, task }
     }
 
-    /// Sends no more, and waits for what is on its way.
-    pub async fn end(self) -> Vec<Exchange> {
-        self.enough.cancel();
-        self.sending.await.expect("the load ends")
+    /// Stops sending, waits for the requests in flight, and returns all results.
+    pub async fn stop(self) -> Vec<Exchange> {
+        self.cancel.cancel();
+        self.task.await.expect("the load ends")
     }
 }
 
-async fn send(ingresses: Vec<SocketAddr>, enough: CancellationToken) -> Vec<Exchange> {
-    // Late ticks are caught up: the rate is what was promised.
-    let mut pace = interval(Duration::from_secs(1) / RATE);
-    let mut turns = ingresses.into_iter().cycle();
-    let (mut asked, mut answered) = (JoinSet::new(), Vec::new());
+async fn send_requests(ingresses: Vec<SocketAddr>, cancel: CancellationToken) -> Vec<Exchange> {
+    // Missed ticks fire in a burst, so the average rate stays at `RATE`.
+    let mut ticks = interval(Duration::from_secs(1) / RATE);
+    let mut targets = ingresses.into_iter().cycle();
+    let (mut in_flight, mut completed) = (JoinSet::new(), Vec::new());
     loop {
         tokio::select! {
-            () = enough.cancelled() => break,
-            due = pace.tick() => {
-                let to = turns.next().expect("there are nodes");
-                asked.spawn(ask(to, due));
+            () = cancel.cancelled() => break,
+            due = ticks.tick() => {
+                let to = targets.next().expect("there are nodes");
+                in_flight.spawn(send_request(to, due));
             }
-            Some(exchange) = asked.join_next() => answered.push(exchange.expect("a request ends")),
+            Some(exchange) = in_flight.join_next() => completed.push(exchange.expect("a request ends")),
         }
     }
-    answered.extend(asked.join_all().await);
-    answered
+    completed.extend(in_flight.join_all().await);
+    completed
 }
 
-async fn ask(to: SocketAddr, due: Instant) -> Exchange {
-    let failure = match web(to, HOST, "/", "").await {
-        Ok(answer) if answer.status.is_success() => None,
-        Ok(answer) => Some(format!("{}: {}", answer.status, answer.text().trim())),
-        Err(why) => Some(why),
+async fn send_request(to: SocketAddr, due: Instant) -> Exchange {
+    let failure = match http_request(to, HOST, "/", "").await {
+        Ok(response) if response.status.is_success() => None,
+        Ok(response) => Some(format!("{}: {}", response.status, response.text().trim())),
+        Err(reason) => Some(reason),
     };
-    Exchange { due, took: due.elapsed(), failure }
+    Exchange { due, latency: due.elapsed(), failure }
 }

@@ -1,42 +1,42 @@
-//! How few replicas run while something goes on, in the view of one node.
+//! Tracks the minimum number of running replicas during a phase, as seen by one node.
 
-use crate::support::{Node, secs, until};
+use crate::support::{Node, secs, wait_for};
 use orbweave_node::api::types::{Describe, RolloutState};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// What is updated.
+/// Name of the workload that is updated.
 pub const WORKLOAD: &str = "hello";
-/// What is not over by then hangs.
+/// Maximum duration of a phase, after which it is considered hung.
 const TIME_MAX: Duration = secs(600);
 
-/// A part of the run.
+/// Observations from one phase of the run.
 pub struct Span {
-    pub begun: Instant,
+    pub started: Instant,
     pub ended: Instant,
-    /// The fewest replicas that ran at once.
-    pub least_running: u32,
-    /// How the rollout stood at the end, if there was one.
+    /// Minimum number of replicas that were running at the same time.
+    pub min_running: u32,
+    /// State of the rollout at the end of the phase, if there was a rollout.
     pub state: Option<RolloutState>,
 }
 
 impl Span {
-    pub fn took(&self) -> Duration {
-        self.ended - self.begun
+    pub fn duration(&self) -> Duration {
+        self.ended - self.started
     }
 }
 
-/// Looks again and again until it is `over`. It does so in every part of the run, so that
-/// what looking costs the node is in all figures alike.
-pub async fn watch(node: &Node, what: &str, over: impl Fn(&Describe) -> bool) -> Span {
-    let (begun, mut least_running) = (Instant::now(), u32::MAX);
+/// Polls the workload until `is_done` returns true. Every phase polls, so that the load of polling affects
+/// all measurements equally.
+pub async fn watch(node: &Node, description: &str, is_done: impl Fn(&Describe) -> bool) -> Span {
+    let (started, mut min_running) = (Instant::now(), u32::MAX);
     let path = format!("/v1/workloads/{WORKLOAD}");
-    let last = until(what, TIME_MAX, async || {
-        // There is no answer before the first deploy.
-        let known: Describe = node.client.get(&path).await.ok()?;
-        least_running = least_running.min(known.workload.running);
-        over(&known).then_some(known)
+    let last = wait_for(description, TIME_MAX, async || {
+        // The request fails until the workload is first deployed.
+        let described: Describe = node.client.get(&path).await.ok()?;
+        min_running = min_running.min(described.workload.running);
+        is_done(&described).then_some(described)
     })
     .await;
-    Span { begun, ended: Instant::now(), least_running, state: last.rollout.map(|rollout| rollout.state) }
+    Span { started, ended: Instant::now(), min_running, state: last.rollout.map(|rollout| rollout.state) }
 }

@@ -1,4 +1,4 @@
-//! Three members of etcd, and clients that speak gRPC with them.
+//! A three-member etcd cluster, and a gRPC client for it.
 
 use super::Client;
 use bytes::{BufMut, Bytes, BytesMut};
@@ -11,7 +11,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 use tokio::net::TcpStream;
 
-/// Ends with this.
+/// A running etcd cluster. Its processes are killed on drop.
 pub struct Cluster {
     members: Vec<Child>,
     pub clients: Vec<SocketAddr>,
@@ -27,15 +27,15 @@ impl Drop for Cluster {
     }
 }
 
-fn port() -> u16 {
+fn free_port() -> u16 {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
     listener.local_addr().expect("its address").port()
 }
 
 impl Cluster {
     pub async fn start() -> Self {
-        let disk = tempfile::tempdir().expect("a folder");
-        let ports: Vec<(u16, u16)> = (0..3).map(|_| (port(), port())).collect();
+        let disk = tempfile::tempdir().expect("a directory");
+        let ports: Vec<(u16, u16)> = (0..3).map(|_| (free_port(), free_port())).collect();
         let peer = |n: usize| format!("https://127.0.0.1:{}", ports[n].1);
         let all: Vec<String> = (0..3).map(|n| format!("m{n}={}", peer(n))).collect();
         let member = |n: usize| {
@@ -63,17 +63,17 @@ impl Cluster {
                 tokio::time::sleep(Duration::from_millis(50)).await;
             }
         }
-        // A leader is there once the first write passes.
-        Grpc::connect(cluster.clients[0]).await.ask("ready".to_owned(), Some(vec![1])).await;
+        // The first write succeeds once a leader has been elected.
+        Grpc::connect(cluster.clients[0]).await.put_or_get("ready".to_owned(), Some(vec![1])).await;
         cluster
     }
 }
 
-/// A connection of one client.
+/// One client's gRPC connection.
 pub struct Grpc(SendRequest<Full<Bytes>>);
 
-/// A field of bytes, as protocol buffers write it.
-fn field(message: &mut BytesMut, number: u8, bytes: &[u8]) {
+/// Appends a length-delimited Protocol Buffers field to `message`.
+fn put_bytes_field(message: &mut BytesMut, number: u8, bytes: &[u8]) {
     message.put_u8(number << 3 | 2);
     let mut length = bytes.len();
     while length > 0x7f {
@@ -86,7 +86,7 @@ fn field(message: &mut BytesMut, number: u8, bytes: &[u8]) {
 
 impl Client for Grpc {
     async fn connect(to: SocketAddr) -> Self {
-        let stream = TcpStream::connect(to).await.expect("etcd takes connections");
+        let stream = TcpStream::connect(to).await.expect("etcd accepts connections");
         stream.set_nodelay(true).expect("a socket");
         let (sender, connection) =
             handshake(TokioExecutor::new(), TokioIo::new(stream)).await.expect("HTTP/2");
@@ -94,11 +94,11 @@ impl Client for Grpc {
         Self(sender)
     }
 
-    async fn ask(&mut self, key: String, value: Option<Vec<u8>>) {
+    async fn put_or_get(&mut self, key: String, value: Option<Vec<u8>>) {
         let method = if value.is_some() { "Put" } else { "Range" };
         let mut message = BytesMut::new();
-        field(&mut message, 1, key.as_bytes());
-        value.iter().for_each(|value| field(&mut message, 2, value));
+        put_bytes_field(&mut message, 1, key.as_bytes());
+        value.iter().for_each(|value| put_bytes_field(&mut message, 2, value));
         let mut body = BytesMut::with_capacity(message.len() + 5);
         body.put_u8(0);
         body.put_u32(message.len() as u32);
@@ -108,9 +108,9 @@ impl Client for Grpc {
             .header("te", "trailers")
             .body(Full::from(body.freeze()))
             .expect("a request");
-        self.0.ready().await.expect("the connection stays");
-        let answer = self.0.send_request(request).await.expect("an answer");
-        let collected = answer.into_body().collect().await.expect("a whole answer");
+        self.0.ready().await.expect("an open connection");
+        let response = self.0.send_request(request).await.expect("a response");
+        let collected = response.into_body().collect().await.expect("a complete response");
         let status = collected.trailers().and_then(|trailers| trailers.get("grpc-status"));
         assert!(status.is_some_and(|status| status == "0"), "{:?}", collected.trailers());
     }

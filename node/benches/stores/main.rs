@@ -1,11 +1,12 @@
-//! The store of the mesh beside etcd: three nodes of each on loopback, one after the other, with a disk that
-//! flushes and TLS between members. 64 clients outside write and read 10,000 keys of 256 bytes, through an
-//! HTTP service here and by gRPC there; then all write one key.
+//! Compares the `mesh` store with etcd. Each runs in turn on three nodes on loopback, with disk syncs and TLS
+//! between members. 64 external clients write and read 10,000 keys with 256-byte values, through an HTTP
+//! service for Orbweave and over gRPC for etcd. Then all clients write a single key.
 //!
-//! `cargo bench -p orbweave --bench stores [-- SECONDS]` (by hand; needs `etcd`, of Debian's etcd-server).
+//! Run manually with `cargo bench -p orbweave --bench stores [-- SECONDS]`. Requires `etcd`, from Debian's
+//! etcd-server package.
 
 mod etcd;
-#[allow(dead_code, unused_imports, reason = "the tests use all of it, this bench a part")]
+#[allow(dead_code, unused_imports, reason = "this benchmark uses only part of the test support code")]
 #[path = "../../tests/mesh/support/mod.rs"]
 mod support;
 
@@ -19,7 +20,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
-use support::{Mesh, Node, manifest, secs, until};
+use support::{Mesh, Node, manifest, secs, wait_for};
 use tokio::net::TcpStream;
 
 const CLIENTS: usize = 64;
@@ -27,39 +28,39 @@ const KEYS: u64 = 10_000;
 const VALUE_BYTES: usize = 256;
 const HOST: &str = "keep.mesh";
 
-/// What a client does.
+/// The access pattern of the clients.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Work {
-    /// Writes each key once, however long that takes.
+pub enum AccessPattern {
+    /// Writes each key once, without a time limit.
     Fill,
-    /// Writes all keys in turn.
+    /// Writes all keys repeatedly.
     Put,
-    /// Reads them.
+    /// Reads all keys repeatedly.
     Get,
     /// All clients write the same key.
     PutOne,
 }
 
-/// A connection of one client.
+/// One client's connection to a store.
 pub trait Client: Send + Sized + 'static {
-    /// A new one.
+    /// Connects to the server at `to`.
     fn connect(to: SocketAddr) -> impl Future<Output = Self> + Send;
-    /// Writes this, or reads. Panics if that fails.
-    fn ask(&mut self, key: String, value: Option<Vec<u8>>) -> impl Future<Output = ()> + Send;
+    /// Writes `value` to `key`, or reads `key` if `value` is `None`. Panics on failure.
+    fn put_or_get(&mut self, key: String, value: Option<Vec<u8>>) -> impl Future<Output = ()> + Send;
 }
 
 struct Service(SendRequest<Full<Bytes>>);
 
 impl Client for Service {
     async fn connect(to: SocketAddr) -> Self {
-        let stream = TcpStream::connect(to).await.expect("the ingress takes connections");
+        let stream = TcpStream::connect(to).await.expect("the ingress accepts connections");
         stream.set_nodelay(true).expect("a socket");
         let (sender, connection) = handshake(TokioIo::new(stream)).await.expect("HTTP");
         tokio::spawn(connection);
         Self(sender)
     }
 
-    async fn ask(&mut self, key: String, value: Option<Vec<u8>>) {
+    async fn put_or_get(&mut self, key: String, value: Option<Vec<u8>>) {
         let (status, body) = self.send(key, value).await;
         assert!(status.is_success(), "{status}: {}", String::from_utf8_lossy(&body));
     }
@@ -70,60 +71,66 @@ impl Service {
         let method = if value.is_some() { Method::PUT } else { Method::GET };
         let request = Request::builder().method(method).uri(format!("/{key}")).header("host", HOST);
         let request = request.body(Full::from(value.unwrap_or_default())).expect("a request");
-        self.0.ready().await.expect("the connection stays");
-        let answer = self.0.send_request(request).await.expect("an answer");
-        let status = answer.status();
-        (status, answer.into_body().collect().await.expect("a whole answer").to_bytes())
+        self.0.ready().await.expect("an open connection");
+        let response = self.0.send_request(request).await.expect("a response");
+        let status = response.status();
+        (status, response.into_body().collect().await.expect("a complete response").to_bytes())
     }
 }
 
-/// What all clients did in a time.
-struct Rate {
-    each_second: f64,
+/// Throughput and latency of all clients during one measurement.
+struct Measurement {
+    per_second: f64,
     median: Duration,
     p99: Duration,
 }
 
-async fn run<C: Client>(to: &[SocketAddr], work: Work, time: Duration) -> Rate {
+async fn run<C: Client>(to: &[SocketAddr], work: AccessPattern, time: Duration) -> Measurement {
     let next = Arc::new(AtomicU64::new(0));
     let mut clients = Vec::new();
     for i in 0..CLIENTS {
         let (to, next) = (to[i % to.len()], Arc::clone(&next));
         clients.push(tokio::spawn(async move {
             let mut client = C::connect(to).await;
-            let (end, mut took) = (Instant::now() + time, Vec::new());
+            let (end, mut latencies) = (Instant::now() + time, Vec::new());
             loop {
                 let count = next.fetch_add(1, Relaxed);
-                if if work == Work::Fill { count >= KEYS } else { Instant::now() >= end } {
+                if if work == AccessPattern::Fill { count >= KEYS } else { Instant::now() >= end } {
                     break;
                 }
-                // Each key comes once before any comes again, in no order that a disk would like.
+                // Visit every key once before repeating any, in a scattered order that defeats disk locality.
                 let number = count.wrapping_mul(7_919) % KEYS;
-                let key = if work == Work::PutOne { "one".to_owned() } else { format!("key-{number}") };
-                let begun = Instant::now();
-                client.ask(key, (work != Work::Get).then(|| vec![b'x'; VALUE_BYTES])).await;
-                took.push(begun.elapsed());
+                let key =
+                    if work == AccessPattern::PutOne { "one".to_owned() } else { format!("key-{number}") };
+                let started = Instant::now();
+                client.put_or_get(key, (work != AccessPattern::Get).then(|| vec![b'x'; VALUE_BYTES])).await;
+                latencies.push(started.elapsed());
             }
-            took
+            latencies
         }));
     }
-    let mut took = Vec::new();
+    let mut latencies = Vec::new();
     for client in clients {
-        took.extend(client.await.expect("a client that was answered"));
+        latencies.extend(client.await.expect("all requests of the client succeed"));
     }
-    took.sort_unstable();
-    let at = |part: f64| took[((took.len() - 1) as f64 * part) as usize];
-    Rate { each_second: took.len() as f64 / time.as_secs_f64(), median: at(0.5), p99: at(0.99) }
+    latencies.sort_unstable();
+    let quantile = |part: f64| latencies[((latencies.len() - 1) as f64 * part) as usize];
+    Measurement {
+        per_second: latencies.len() as f64 / time.as_secs_f64(),
+        median: quantile(0.5),
+        p99: quantile(0.99),
+    }
 }
 
-/// The rates of each kind of work.
+/// Fills the store, and returns the requests per second for `Put`, `Get` and `PutOne`.
 async fn measure<C: Client>(name: &str, to: &[SocketAddr], time: Duration) -> [f64; 3] {
-    run::<C>(to, Work::Fill, time).await;
+    run::<C>(to, AccessPattern::Fill, time).await;
     let mut rates = [0.0; 3];
-    for (rate, work) in rates.iter_mut().zip([Work::Put, Work::Get, Work::PutOne]) {
-        let Rate { each_second, median, p99 } = run::<C>(to, work, time).await;
-        println!("{name:8} {work:?}: {each_second:8.0}/s, median {median:?}, p99 {p99:?}");
-        *rate = each_second;
+    for (rate, work) in rates.iter_mut().zip([AccessPattern::Put, AccessPattern::Get, AccessPattern::PutOne])
+    {
+        let Measurement { per_second, median, p99 } = run::<C>(to, work, time).await;
+        println!("{name:8} {work:?}: {per_second:8.0}/s, median {median:?}, p99 {p99:?}");
+        *rate = per_second;
     }
     rates
 }
@@ -132,7 +139,7 @@ async fn measure<C: Client>(name: &str, to: &[SocketAddr], time: Duration) -> [f
 async fn main() {
     let mut args = std::env::args().skip(1).filter(|arg| arg != "--bench");
     let time = secs(args.next().map_or(10, |text| text.parse().expect("seconds")));
-    let theirs = {
+    let etcd_rates = {
         let cluster = etcd::Cluster::start().await;
         measure::<etcd::Grpc>("etcd", &cluster.clients, time).await
     };
@@ -141,17 +148,19 @@ async fn main() {
         "replicas: 3\nlimits: {{ concurrency: 64 }}\nuses: {{ keyvalue: {{ default: mesh }} }}\nroute: {{ host: {HOST} }}\n"
     );
     mesh.nodes[0].deploy(&manifest("keep", "keep-value", &spec)).await;
-    mesh.settled("keep", 3, &mesh.ids().await, secs(60)).await;
+    mesh.wait_for_replicas("keep", 3, &mesh.ids().await, secs(60)).await;
     let to: Vec<SocketAddr> = mesh.nodes.iter().map(Node::ingress).collect();
     for node in &to {
         let mut client = Service::connect(*node).await;
-        until("a first write", secs(60), async || {
+        wait_for("a first write", secs(60), async || {
             client.send("ready".to_owned(), Some(vec![1])).await.0.is_success().then_some(())
         })
         .await;
     }
-    let ours = measure::<Service>("orbweave", &to, time).await;
-    for (work, (ours, theirs)) in ["put", "get", "put to one key"].iter().zip(ours.iter().zip(theirs)) {
-        println!("{work}: {:.2} times etcd", ours / theirs);
+    let orbweave_rates = measure::<Service>("orbweave", &to, time).await;
+    for (work, (orbweave_rates, etcd_rates)) in
+        ["put", "get", "put to one key"].iter().zip(orbweave_rates.iter().zip(etcd_rates))
+    {
+        println!("{work}: {:.2} times etcd", orbweave_rates / etcd_rates);
     }
 }

@@ -1,7 +1,6 @@
 //! The commands and flags of the command line.
 
 mod compile;
-mod folder;
 mod help;
 mod job;
 pub(crate) mod line;
@@ -9,6 +8,7 @@ mod network;
 pub(crate) mod node;
 mod node_flags;
 pub(crate) mod parse;
+mod path_mapping;
 mod quota;
 #[cfg(test)]
 mod reference;
@@ -18,11 +18,11 @@ mod uses;
 mod work;
 
 pub use compile::{CompileMemory, CompileTime};
-pub use folder::{AssetArg, FolderArg};
 pub use job::*;
 pub use network::RelayLimit;
 pub use node::{Forget, InterfaceArg, NodeArgs, PeerArg, ZoneArg};
 pub(crate) use node_flags::{Delay, ForgetFlag, NodeFlags};
+pub use path_mapping::{AssetArg, FolderArg};
 pub use quota::{QuotaCommand, QuotaListArgs, QuotaRemoveArgs, QuotaSetArgs};
 pub use trust::{GrantArgs, RevokeArgs};
 pub use uses::*;
@@ -57,7 +57,7 @@ pub struct Cli {
 }
 
 /// The heading of the global flags in help.
-const WHICH_NODE: &str = "Node selection";
+const NODE_SELECTION_HEADING: &str = "Node selection";
 
 /// Flags that apply to every command.
 #[derive(Debug, Args)]
@@ -69,7 +69,7 @@ pub struct GlobalArgs {
         env = "ORBWEAVE_DIR",
         value_name = "DIR",
         hide_env_values = true,
-        help_heading = WHICH_NODE
+        help_heading = NODE_SELECTION_HEADING
     )]
     pub dir: Option<PathBuf>,
     /// Use the admin API on this loopback address instead of the socket, with the token in ORBWEAVE_TOKEN or in
@@ -80,7 +80,7 @@ pub struct GlobalArgs {
         env = "ORBWEAVE_ADMIN",
         value_name = "IP:PORT",
         hide_env_values = true,
-        help_heading = WHICH_NODE
+        help_heading = NODE_SELECTION_HEADING
     )]
     pub admin: Option<SocketAddr>,
 }
@@ -92,8 +92,14 @@ impl GlobalArgs {
         let token = match std::env::var("ORBWEAVE_TOKEN") {
             Ok(token) => token,
             Err(_) if !dir.has(&dir.token())? => {
-                return Err(Failure::new(format!("{} is not there, and holds the token", dir.token().display()))
-                    .fix("give the --dir of that node, or its token in ORBWEAVE_TOKEN; it has one once it was started with --admin-tcp"));
+                return Err(Failure::new(format!(
+                    "the admin token file {} does not exist",
+                    dir.token().display()
+                ))
+                .fix(
+                    "pass that node's --dir, or set its token in ORBWEAVE_TOKEN; a node has a token \
+                         once it has been started with --admin-tcp",
+                ));
             }
             Err(_) => String::from_utf8_lossy(&dir.read(&dir.token())?).into_owned(),
         };
@@ -326,7 +332,7 @@ pub struct PushArgs {
     #[arg(value_name = "REFERENCE")]
     pub reference: String,
     /// Add an annotation to the image, such as org.opencontainers.image.version=1.2; may be repeated
-    #[arg(long = "annotation", value_name = "KEY=VALUE", value_parser = pair)]
+    #[arg(long = "annotation", value_name = "KEY=VALUE", value_parser = parse_key_value)]
     pub annotations: Vec<(String, String)>,
     /// Registry options.
     #[command(flatten)]
@@ -337,7 +343,7 @@ pub struct PushArgs {
 }
 
 /// Parses `KEY=VALUE`. The key must not be empty.
-fn pair(text: &str) -> Result<(String, String), String> {
+fn parse_key_value(text: &str) -> Result<(String, String), String> {
     match text.split_once('=') {
         Some((key, value)) if !key.is_empty() => Ok((key.to_owned(), value.to_owned())),
         _ => Err("write KEY=VALUE".to_owned()),

@@ -11,19 +11,21 @@ use orbweave_api::{Client, ClientError};
 use orbweave_failure::Failure;
 use orbweave_model::Hash;
 
-pub async fn hand_in(client: &Client, bytes: Bytes) -> Result<Hash, Failure> {
+pub async fn upload_blob(client: &Client, bytes: Bytes) -> Result<Hash, Failure> {
     let expected = Hash::of(&bytes);
     let answer = client.post_bytes("/v1/blobs", bytes).await?;
     let BlobResponse { hash, .. } =
         serde_json::from_slice(&answer).map_err(|e| ClientError::Malformed(e.to_string()))?;
     if hash != expected {
-        return Err(Failure::new(format!("the node keeps {hash}, but {expected} was handed in")));
+        return Err(Failure::new(format!(
+            "the node stored the upload as {hash}, but its hash is {expected}"
+        )));
     }
     Ok(hash)
 }
 
-/// The response of a route, or None if the node is too old to have it.
-pub async fn optional<T: serde::de::DeserializeOwned>(
+/// Fetches the response of a route. Returns `None` if the node is too old to have the route.
+pub async fn get_optional<T: serde::de::DeserializeOwned>(
     client: &Client,
     path: &str,
 ) -> Result<Option<T>, Failure> {

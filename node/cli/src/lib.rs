@@ -1,7 +1,7 @@
-//! The command line: what can be said, and what is said back.
+//! The `orbweave` command line interface.
 //!
-//! Results go to standard output, everything else to standard error. The exit code is
-//! 0 when it was done, 1 when it was not, 2 when the command was not understood.
+//! Results go to standard output, and everything else to standard error. The exit code is 0 on success, 1 on
+//! failure and 2 for a usage error.
 
 mod admin;
 mod args;
@@ -42,10 +42,10 @@ use std::process::ExitCode;
 use store::voters;
 use workload::{call, deploy, plan, provider, push, rollout, scale, secret};
 
-/// Reads the command line, does what it says, and prints the error if there is one.
+/// Parses the command line, runs the command, and prints the error if it fails.
 pub fn run() -> ExitCode {
-    let words: Vec<OsString> = std::env::args_os().collect();
-    let line = parse::read(&words).unwrap_or_else(|error| error.exit());
+    let argv: Vec<OsString> = std::env::args_os().collect();
+    let line = parse::parse_args(&argv).unwrap_or_else(|error| error.exit());
     match execute(line) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => failure::report(&failure),
@@ -63,18 +63,18 @@ fn execute(line: Line) -> Result<(), Failure> {
     }
     .enable_all()
     .build()
-    .map_err(|e| Failure::new(format!("cannot start: {e}")))?;
-    let done = runtime.block_on(dispatch(line));
-    // What still blocks in a thread (a file, a lock) is not waited for.
+    .map_err(|e| Failure::new(format!("cannot start the async runtime: {e}")))?;
+    let result = runtime.block_on(dispatch(line));
+    // Do not wait for threads that are still blocked on a file or a lock.
     runtime.shutdown_background();
-    done
+    result
 }
 
 fn state_dir(global: &args::GlobalArgs) -> Result<StateDir, Failure> {
     let dir = StateDir::locate(global.dir.clone())?;
-    let usual = std::env::var_os("ORBWEAVE_DIR").map(PathBuf::from);
-    if global.dir.is_some() && global.dir != usual {
-        hints::is_for(dir.path());
+    let default_dir = std::env::var_os("ORBWEAVE_DIR").map(PathBuf::from);
+    if global.dir.is_some() && global.dir != default_dir {
+        hints::set_dir(dir.path());
     }
     Ok(dir)
 }
@@ -88,11 +88,11 @@ async fn dispatch(Line { global, action }: Line) -> Result<(), Failure> {
         }
     };
     match command {
-        Command::Schema { kind } => return output::say(&orbweave_input::manifest::schema_text(kind)),
+        Command::Schema { kind } => return output::print(&orbweave_input::manifest::schema_text(kind)),
         Command::Completion { shell } => {
             let mut script = Vec::new();
             clap_complete::generate(shell, &mut line::command(), "orbweave", &mut script);
-            return output::say_bytes(&script);
+            return output::print_bytes(&script);
         }
         Command::Demo(args) => return demo::run(args).await.map_err(Failure::new),
         _ => {}

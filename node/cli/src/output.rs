@@ -26,13 +26,14 @@ pub enum Format {
     Json,
 }
 
-/// Prints text to standard output. A closed pipe returns `Failure::reader_left`, which is not reported as an error.
-pub fn say(text: &str) -> Result<(), Failure> {
-    say_bytes(text.as_bytes())
+/// Prints text to standard output. A closed pipe returns a silent `Failure`, which is not reported as an
+/// error.
+pub fn print(text: &str) -> Result<(), Failure> {
+    print_bytes(text.as_bytes())
 }
 
-/// Prints raw bytes to standard output, such as a guest's output. Handles errors like [`say`].
-pub fn say_bytes(bytes: &[u8]) -> Result<(), Failure> {
+/// Prints raw bytes to standard output, such as a guest's output. Handles errors like [`print()`].
+pub fn print_bytes(bytes: &[u8]) -> Result<(), Failure> {
     let mut out = io::stdout().lock();
     match out.write_all(bytes).and_then(|()| out.flush()) {
         Err(e) if e.kind() == io::ErrorKind::BrokenPipe => Err(Failure::reader_left()),
@@ -41,15 +42,15 @@ pub fn say_bytes(bytes: &[u8]) -> Result<(), Failure> {
 }
 
 /// Prints a value as indented JSON.
-pub fn say_json(value: &impl Serialize) -> Result<(), Failure> {
+pub fn print_json(value: &impl Serialize) -> Result<(), Failure> {
     let text = serde_json::to_string_pretty(value).map_err(Failure::new)?;
-    say(&format!("{text}\n"))
+    print(&format!("{text}\n"))
 }
 
 /// Prints a value as JSON on one line.
-pub fn say_json_line(value: &impl Serialize) -> Result<(), Failure> {
+pub fn print_json_line(value: &impl Serialize) -> Result<(), Failure> {
     let text = serde_json::to_string(value).map_err(Failure::new)?;
-    say(&format!("{text}\n"))
+    print(&format!("{text}\n"))
 }
 
 /// Prints a warning to standard error.
@@ -72,19 +73,19 @@ pub enum Paint {
     Dim,
 }
 
-fn colours_wanted() -> bool {
+fn colours_enabled() -> bool {
     let refused = std::env::var_os("NO_COLOR").is_some_and(|v| !v.is_empty());
     !refused && std::env::var_os("TERM").is_none_or(|term| term != "dumb")
 }
 
 /// Whether to use colour on standard output.
 pub fn colour_on_stdout() -> bool {
-    io::stdout().is_terminal() && colours_wanted()
+    io::stdout().is_terminal() && colours_enabled()
 }
 
 /// Whether to use colour on standard error.
 pub fn colour_on_stderr() -> bool {
-    io::stderr().is_terminal() && colours_wanted()
+    io::stderr().is_terminal() && colours_enabled()
 }
 
 /// Returns the text in the colour `paint`, or unchanged if `colour` is false.
@@ -176,25 +177,26 @@ pub fn spinner() -> ProgressBar {
     bar
 }
 
-/// Whether a finding makes `doctor` exit with 1. A mesh too small for three copies is a valid setup.
-pub fn fails(finding: &Finding) -> bool {
+/// Returns whether a finding makes `doctor` exit with 1. A mesh too small for three copies is a valid setup.
+pub fn is_failure(finding: &Finding) -> bool {
     finding.is_wrong() && finding.code != stores::SINGLE_COPY
 }
 
-/// What a host says of a guest may have several lines, as a backtrace has. Those after the first are
-/// indented: none looks like a line of its own.
-pub fn host_text(text: &str) -> String {
+/// Formats a host message about a guest, which may have several lines, such as a backtrace. Continuation
+/// lines are indented so that they cannot be mistaken for separate entries.
+pub fn format_host_text(text: &str) -> String {
     text.lines().map(printable).collect::<Vec<_>>().join("\n    ")
 }
 
-/// What guests and peers wrote must not steer the terminal.
+/// Replaces control characters other than tabs, so that text from guests and peers cannot control the
+/// terminal.
 pub fn printable(text: &str) -> String {
     text.chars().map(|c| if c.is_control() && c != '\t' { '\u{fffd}' } else { c }).collect()
 }
 
-/// A name, or what else there is.
-pub fn named(name: &str, otherwise: &str) -> String {
-    if name.is_empty() { otherwise.to_owned() } else { name.to_owned() }
+/// Returns `name`, or `fallback` if it is empty.
+pub fn name_or(name: &str, fallback: &str) -> String {
+    if name.is_empty() { fallback.to_owned() } else { name.to_owned() }
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Releases: what `sign` writes, and what `deploy` signs when none was given.
+//! Signs releases for `sign` and `deploy`, and loads the signing keys.
 
 use crate::args::SignArgs;
 use crate::{interfaces, output};
@@ -12,12 +12,12 @@ use sha2::{Digest, Sha256};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// Clocks of nodes may be behind the publisher's by so much.
+/// Amount by which a release is backdated, to tolerate nodes whose clocks are behind the publisher's.
 const BACKDATE: Duration = Duration::from_secs(10 * 60);
-/// How long a release that `deploy` signs may be deployed.
-pub const DEPLOY_LIFE: Duration = Duration::from_secs(365 * 24 * 3600);
+/// Validity period of a release that `deploy` signs.
+pub const DEPLOY_VALIDITY: Duration = Duration::from_secs(365 * 24 * 3600);
 
-/// Signs a release and writes it.
+/// Signs a release and writes it to a file.
 pub async fn run(dir: &StateDir, args: SignArgs) -> Result<(), Failure> {
     let SignArgs { component, name, version, out, key, expires, mesh, files, registries } = args;
     let files = files.into_iter().map(|file| (file.path, FileSource::Asset(file.from))).collect();
@@ -36,33 +36,27 @@ pub async fn run(dir: &StateDir, args: SignArgs) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The publisher's key: the given file, or the state directory's.
+/// Loads the publisher key from the given file, or from the state directory.
 pub fn publisher_key(dir: &StateDir, given: Option<&Path>) -> Result<SecretKey, Failure> {
-    principal_key(dir, given, KeyFile::Publisher, "publisher's key, which signs releases", "--key FILE")
+    principal_key(dir, given, KeyFile::Publisher, "publisher key, which signs releases", "--key FILE")
 }
 
-/// The operator's key: the given file, or the state directory's.
+/// Loads the operator key from the given file, or from the state directory.
 pub fn operator_key(dir: &StateDir, given: Option<&Path>) -> Result<SecretKey, Failure> {
-    principal_key(
-        dir,
-        given,
-        KeyFile::Operator,
-        "operator's key, which signs what should run",
-        "--operator-key FILE",
-    )
+    principal_key(dir, given, KeyFile::Operator, "operator key, which signs workloads", "--operator-key FILE")
 }
 
-/// The key that lets nodes in: the given file, or the state directory's.
+/// Loads the admission key from the given file, or from the state directory.
 pub fn admission_key(dir: &StateDir, given: Option<&Path>) -> Result<SecretKey, Failure> {
-    let what = "admission key, which lets nodes in and sets quotas";
-    principal_key(dir, given, KeyFile::Admission, what, "--admission-key FILE")
+    let description = "admission key, which admits nodes and sets quotas";
+    principal_key(dir, given, KeyFile::Admission, description, "--admission-key FILE")
 }
 
-/// The root keys, which say whom the mesh trusts: the given files, or the state directory's.
+/// Loads the root keys from the given files, or from the state directory.
 pub fn root_keys(dir: &StateDir, given: &[PathBuf]) -> Result<Vec<SecretKey>, Failure> {
     let read = |given| {
-        let what = "root key, which signs whom the mesh trusts";
-        principal_key(dir, given, KeyFile::Root, what, "--root-key FILE")
+        let description = "root key, which signs delegations and revocations";
+        principal_key(dir, given, KeyFile::Root, description, "--root-key FILE")
     };
     if given.is_empty() {
         return Ok(vec![read(None)?]);
@@ -74,24 +68,27 @@ fn principal_key(
     dir: &StateDir,
     given: Option<&Path>,
     key: KeyFile,
-    what: &str,
+    description: &str,
     option: &str,
 ) -> Result<SecretKey, Failure> {
     let path = given.map_or_else(|| dir.key(key), Path::to_owned);
     if !path.exists() {
-        return Err(Failure::new(format!("{} is not there: the {what}, is needed", path.display()))
-            .fix(format!("work where the mesh was founded, or give {option}")));
+        return Err(Failure::new(format!(
+            "{} does not exist: this command needs the {description}",
+            path.display()
+        ))
+        .fix(format!("run the command on the node where the mesh was created, or pass {option}")));
     }
     Ok(read_key_file(&path)?)
 }
 
-/// States what these bytes are, and signs that.
+/// Builds and signs the release of a component.
 pub fn sign(
     key: &SecretKey,
     bytes: &[u8],
     name: &str,
     version: &str,
-    life: Duration,
+    validity: Duration,
     mesh: Option<MeshId>,
     path: &Path,
 ) -> Result<Vec<u8>, Failure> {
@@ -107,14 +104,14 @@ pub fn sign(
         exports: interfaces.exports,
         publisher: key.public(),
         not_before: now - BACKDATE,
-        expires: now + life,
-        // Grows from release to release without a place to count in.
+        expires: now + validity,
+        // The timestamp increases from release to release without a stored counter.
         sequence: now.0,
         mesh,
     };
     statement
         .check()
-        .map_err(|e| Failure::new(format!("no release of {} can be made: {e}", path.display())))?;
+        .map_err(|e| Failure::new(format!("cannot create a release of {}: {e}", path.display())))?;
     let release = statement.sign(key);
     if release.len() > limit::RELEASE_BYTES_MAX {
         return Err(Failure::new(format!("a release of {} would be too large", path.display())));

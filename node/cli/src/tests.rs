@@ -8,27 +8,27 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Duration;
 
-fn read(line: &str) -> Result<Line, clap::Error> {
+fn try_parse(line: &str) -> Result<Line, clap::Error> {
     Line::from_matches(&line::command().try_get_matches_from(line.split(' '))?)
 }
 
-fn released(line: &str) -> (Command, Flags) {
-    match read(line).unwrap_or_else(|e| panic!("{line}: {e}")).action {
+fn parse_released(line: &str) -> (Command, Flags) {
+    match try_parse(line).unwrap_or_else(|e| panic!("{line}: {e}")).action {
         Action::Released(command, flags) => (*command, flags),
         other => panic!("{other:?}"),
     }
 }
 
 fn parse(line: &str) -> Command {
-    released(line).0
+    parse_released(line).0
 }
 
-fn refused(line: &str) -> String {
-    read(line).unwrap_err().to_string()
+fn parse_error(line: &str) -> String {
+    try_parse(line).unwrap_err().to_string()
 }
 
 fn up_with_flags(line: &str) -> (UpArgs, NodeFlags) {
-    match released(line) {
+    match parse_released(line) {
         (Command::Up(args), flags) => (args, *flags.node),
         other => panic!("{other:?}"),
     }
@@ -38,13 +38,13 @@ fn up(line: &str) -> UpArgs {
     up_with_flags(line).0
 }
 
-fn told(before: Settings, line: &str) -> Settings {
+fn apply_flags(before: Settings, line: &str) -> Settings {
     let (args, flags) = up_with_flags(line);
-    before.told(&args.node, &flags)
+    before.with_overrides(&args.node, &flags)
 }
 
 #[test]
-fn the_command_line_is_consistent_in_itself() {
+fn the_clap_definition_is_consistent() {
     Cli::command().debug_assert();
     line::command().debug_assert();
 }
@@ -64,17 +64,17 @@ fn added_subcommands_and_flags_have_help_and_suggestions() {
         ("orbweave up --forget replace-voters", "'replace-voters-after'"),
         ("orbweave up --replace-voters-after 0s", "out of bounds"),
     ] {
-        assert!(refused(line).contains(expected), "{line}: {}", refused(line));
+        assert!(parse_error(line).contains(expected), "{line}: {}", parse_error(line));
     }
-    let set = told(Settings::default(), "orbweave up --replace-voters-after 90s");
+    let set = apply_flags(Settings::default(), "orbweave up --replace-voters-after 90s");
     assert_eq!(set.replace_voters_after.map(|delay| delay.0.0), Some(Duration::from_secs(90)));
     for forget in ["replace-voters-after", "all"] {
-        assert_eq!(told(set.clone(), &format!("orbweave up --forget {forget}")), Settings::default());
+        assert_eq!(apply_flags(set.clone(), &format!("orbweave up --forget {forget}")), Settings::default());
     }
 }
 
 #[test]
-fn what_up_is_told_reaches_the_process_in_the_background_unchanged() {
+fn flags_of_up_reach_the_background_process_unchanged() {
     let node = NodeId([7; 32]);
     let line = format!(
         "orbweave up -d --label tier=edge --label zone=north --zone site-7 --port 9000 --listen ::1 --peer {node}@10.0.0.1:8081 \
@@ -83,21 +83,21 @@ fn what_up_is_told_reaches_the_process_in_the_background_unchanged() {
          --allow-folder photos=/srv/a=b --scratch 10Gi --peer {node}@seed.example:8081 --advertise seed.example \
          --advertise [2001:db8::1]:443 --relay-limit 2Mi --fallback-port 443 --port-mapping --replace-voters-after 1h --reclaim-after 2h --forget no-relay"
     );
-    let (told, flags) = up_with_flags(&line);
-    assert!(told.detach && !told.detached);
-    let args = told.node.to_args().into_iter().map(|arg| arg.into_string().unwrap()).chain(flags.to_args());
+    let (parent, flags) = up_with_flags(&line);
+    assert!(parent.detach && !parent.detached);
+    let args = parent.node.to_args().into_iter().map(|arg| arg.into_string().unwrap()).chain(flags.to_args());
     let (child, child_flags) =
         up_with_flags(&format!("orbweave up --detached {}", args.collect::<Vec<_>>().join(" ")));
     assert!(child.detached && !child.detach);
-    assert_eq!((child.node, child_flags), (told.node, flags));
+    assert_eq!((child.node, child_flags), (parent.node, flags));
     let plain: NodeArgs = up("orbweave up").node;
-    assert_eq!((plain.port, plain.instances), (None, None), "what is not given may be remembered");
+    assert_eq!((plain.port, plain.instances), (None, None), "omitted flags must not override saved values");
     assert!(plain.to_args().is_empty());
-    // That process stands in another folder.
+    // The background process has a different working directory.
     let here = std::env::current_dir().unwrap();
     let args = up("orbweave up --allow-folder a=files").node.to_args();
     assert_eq!(args, [OsString::from(format!("--allow-folder=a={}", here.join("files").display()))]);
-    assert!(refused("orbweave up --allow-folder /srv/photos").contains("write NAME=PATH"));
+    assert!(parse_error("orbweave up --allow-folder /srv/photos").contains("write NAME=PATH"));
     for flag in ["contacts", "links", "tls-cert", "tls-key"] {
         let args = up(&format!("orbweave up --{flag} files/a")).node.to_args();
         assert_eq!(args, [OsString::from(format!("--{flag}={}", here.join("files/a").display()))]);
@@ -105,8 +105,8 @@ fn what_up_is_told_reaches_the_process_in_the_background_unchanged() {
 }
 
 #[test]
-fn network_flags_are_validated_remembered_and_forgotten() {
-    let told = |before: &Settings, flags: &str| told(before.clone(), &format!("orbweave up {flags}"));
+fn network_flags_are_validated_saved_and_reset() {
+    let told = |before: &Settings, flags: &str| apply_flags(before.clone(), &format!("orbweave up {flags}"));
     let first =
         told(&Settings::default(), "--advertise seed.example --no-relay --fallback-port 443 --port-mapping");
     assert_eq!((first.relay, first.fallback_port, first.port_mapping), (Some(false), Some(443), Some(true)));
@@ -126,33 +126,36 @@ fn network_flags_are_validated_remembered_and_forgotten() {
         ("--fallback-port 0".to_owned(), "is not in 1.."),
         (format!("--peer {}@seed.example", NodeId([7; 32])), "as in seed.example:8081"),
     ] {
-        let message = refused(&format!("orbweave up {flags}"));
+        let message = parse_error(&format!("orbweave up {flags}"));
         assert!(message.contains(error), "{flags}: {message}");
     }
 }
 
 #[test]
-fn a_flag_goes_before_what_is_remembered_and_what_is_forgotten_has_its_default() {
+fn a_flag_overrides_the_saved_value_and_forget_restores_the_default() {
     let line = "orbweave up --label a=1 --label b=2 --zone north --port 9000 --no-mdns --cpu 2 --power 20W";
-    let first = told(Settings::default(), line);
+    let first = apply_flags(Settings::default(), line);
     assert_eq!((first.port, first.mdns, first.gossip), (Some(9_000), Some(false), None));
-    assert_eq!(told(first.clone(), "orbweave up"), first);
-    let second = told(first.clone(), "orbweave up --label c=3 --port 9100");
+    assert_eq!(apply_flags(first.clone(), "orbweave up"), first);
+    let second = apply_flags(first.clone(), "orbweave up --label c=3 --port 9100");
     assert_eq!((second.port, second.cpu, &second.zone), (Some(9_100), first.cpu, &first.zone));
     assert_eq!((second.power, first.power), (first.power, "20W".parse().ok()));
-    assert_eq!(second.labels.unwrap(), ["c=3".parse().unwrap()], "labels are given all together");
+    assert_eq!(second.labels.unwrap(), ["c=3".parse().unwrap()], "new labels replace all saved ones");
     let line = "orbweave up --forget label --forget zone --forget no-mdns --forget power --port 9200";
-    let third = told(first.clone(), line);
+    let third = apply_flags(first.clone(), line);
     assert_eq!((third.labels, third.zone, third.mdns, third.port), (None, None, None, Some(9_200)));
     assert_eq!(third.power, None);
-    assert_eq!(told(first, "orbweave up --forget all"), Settings::default());
+    assert_eq!(apply_flags(first, "orbweave up --forget all"), Settings::default());
     let served =
-        told(Settings::default(), "orbweave up --tls-cert /a --tls-key /b --trusted-proxy 10.0.0.0/8");
-    assert_eq!(told(served, "orbweave up --forget tls-cert --forget trusted-proxy"), Settings::default());
+        apply_flags(Settings::default(), "orbweave up --tls-cert /a --tls-key /b --trusted-proxy 10.0.0.0/8");
+    assert_eq!(
+        apply_flags(served, "orbweave up --forget tls-cert --forget trusted-proxy"),
+        Settings::default()
+    );
 }
 
 #[test]
-fn the_readme_commands_are_understood() {
+fn the_readme_commands_parse() {
     assert!(matches!(parse("orbweave init fleet"), Command::Init(a) if a.mesh.as_str() == "fleet"));
     assert!(up("orbweave up -d --label tier=cloud").detach);
     let Command::Ticket(TicketCommand::Create(create)) = parse("orbweave ticket create --uses 2 --ttl 1h")
@@ -203,9 +206,9 @@ fn the_readme_commands_are_understood() {
 }
 
 #[test]
-fn a_job_takes_its_component_before_its_inputs_and_behind_them() {
+fn job_run_accepts_the_component_before_or_after_its_inputs() {
     let job = |line: &str| match parse(line) {
-        Command::Job(JobCommand::Run(args)) => args.job().expect("flags describe it"),
+        Command::Job(JobCommand::Run(args)) => args.job().expect("the flags describe a job"),
         other => panic!("{other:?}"),
     };
     for line in [
@@ -220,30 +223,38 @@ fn a_job_takes_its_component_before_its_inputs_and_behind_them() {
 }
 
 #[test]
-fn what_cannot_be_meant_is_refused_with_the_reason() {
-    assert!(refused("orbweave up --label tier").contains("\"tier\" is no label: write key=value"));
+fn invalid_arguments_are_rejected_with_a_reason() {
+    assert!(parse_error("orbweave up --label tier").contains("\"tier\" is no label: write key=value"));
     assert!("".parse::<ZoneArg>().is_err() && "z".repeat(63).parse::<ZoneArg>().is_ok());
     let long = "z".repeat(64);
     for name in ["a/b", "nörd", long.as_str()] {
-        let said = refused(&format!("orbweave up --zone {name}"));
-        assert!(said.contains("is no name of a zone: 1 to 63 letters, digits, '-', '_' and '.'"), "{said}");
+        let message = parse_error(&format!("orbweave up --zone {name}"));
+        assert!(
+            message.contains("is not a valid zone name: use 1 to 63 letters, digits, '-', '_' and '.'"),
+            "{message}"
+        );
     }
-    assert!(refused("orbweave up --port 65533").contains("65533 is not in 1..=65532"));
-    assert!(refused("orbweave up --memory lots").contains("\"lots\" is no amount of memory"));
-    assert!(refused("orbweave up --power 20").contains("\"20\" is no amount of power: write watts"));
-    assert!(refused("orbweave up --peer x@1.2.3.4:5").contains("a node id must be 64 hexadecimal digits"));
-    assert!(refused("orbweave up --peer 10.0.0.1:8081").contains("write NODEID@HOST:PORT"));
-    assert!(refused("orbweave init Fleet").contains("\"Fleet\" is no name"));
-    assert!(refused("orbweave join ow1nonsense").contains("TICKET"));
-    assert!(refused("orbweave ticket create --ttl 1").contains("\"1\" is no length of time"));
-    assert!(refused("orbweave scale hello 0").contains("write `orbweave delete NAME`"));
-    assert!(refused("orbweave job run").contains("COMPONENT"));
-    assert!(refused("orbweave deploy -f a.yaml --timeout 5s").contains("--wait"));
-    for beyond in ["0s", "61m", "8760h"] {
+    assert!(parse_error("orbweave up --port 65533").contains("65533 is not in 1..=65532"));
+    assert!(parse_error("orbweave up --memory lots").contains("\"lots\" is no amount of memory"));
+    assert!(parse_error("orbweave up --power 20").contains("\"20\" is no amount of power: write watts"));
+    assert!(
+        parse_error("orbweave up --peer x@1.2.3.4:5").contains("a node id must be 64 hexadecimal digits")
+    );
+    assert!(parse_error("orbweave up --peer 10.0.0.1:8081").contains("write NODEID@HOST:PORT"));
+    assert!(parse_error("orbweave init Fleet").contains("\"Fleet\" is no name"));
+    assert!(parse_error("orbweave join ow1nonsense").contains("TICKET"));
+    assert!(parse_error("orbweave ticket create --ttl 1").contains("\"1\" is no length of time"));
+    assert!(parse_error("orbweave scale hello 0").contains("run `orbweave delete NAME`"));
+    assert!(parse_error("orbweave job run").contains("COMPONENT"));
+    assert!(parse_error("orbweave deploy -f a.yaml --timeout 5s").contains("--wait"));
+    for out_of_range in ["0s", "61m", "8760h"] {
         for line in ["call w f --deadline", "deploy -f a.yaml --wait --timeout"] {
-            let said = refused(&format!("orbweave {line} {beyond}"));
-            assert!(said.contains("is out of bounds: 1ms to 1h are allowed"), "{line} {beyond}: {said}");
+            let message = parse_error(&format!("orbweave {line} {out_of_range}"));
+            assert!(
+                message.contains("is out of bounds: 1ms to 1h are allowed"),
+                "{line} {out_of_range}: {message}"
+            );
         }
     }
-    assert!(refused("orbweave deploy -f a.yaml --key k --release r").contains("cannot be used with"));
+    assert!(parse_error("orbweave deploy -f a.yaml --key k --release r").contains("cannot be used with"));
 }

@@ -1,6 +1,6 @@
-//! Whether this node is cut off from most of its zone.
+//! Detects whether this node is cut off from the majority of its zone.
 //!
-//! It is what `stopAfter` of a [contract](orbweave_scheduler::contract) asks for.
+//! This implements `stopAfter` of a [contract](orbweave_scheduler::contract).
 
 use crate::cordon::Service;
 use crate::node::Node;
@@ -12,44 +12,52 @@ use std::sync::Arc;
 use std::time::Duration;
 
 impl Node {
-    /// Whether a workload is for those to place and to run who see more of the zone.
+    /// Returns whether this node has been cut off for longer than the workload's `stopAfter`, and so must
+    /// neither place nor run it.
     pub(crate) fn is_cut_off_from(&self, name: &WorkloadName) -> bool {
         let after = self.catalogue.contracts().get(name).and_then(|contract| contract.stop_after());
         let is_cut_off = |after| self.partition.is_cut_off(name, after, self.ctx.now.mono);
         after.is_some_and(is_cut_off) && !plant::on(Plant::StopAfterIgnored)
     }
 
-    /// Looks at whether most of the zone is in sight, and at what follows from it.
-    pub(crate) fn look_for_most(&mut self) {
+    /// Checks whether this node can reach a majority of its zone, and schedules the affected workloads for
+    /// evaluation.
+    pub(crate) fn check_zone_majority(&mut self) {
         let contracts = self.catalogue.contracts().iter();
-        let asks: Vec<(WorkloadName, Duration)> =
+        let stop_afters: Vec<(WorkloadName, Duration)> =
             contracts.filter_map(|(name, contract)| Some((name.clone(), contract.stop_after()?))).collect();
-        let sees_most = !asks.is_empty()
-            && if self.is_intermittent() { self.links.is_attached() } else { self.sees_most() };
-        let changed = self.partition.see(self.ctx.now.mono, sees_most, &asks);
+        let sees_majority = !stop_afters.is_empty()
+            && if self.is_on_scheduled_links() {
+                self.links.is_attached()
+            } else {
+                self.sees_zone_majority()
+            };
+        let changed = self.partition.update_majority(self.ctx.now.mono, sees_majority, &stop_afters);
         self.queue.enqueue_each(changed);
     }
 
-    /// While this node misses most of its zone, records of absent members do not expire.
-    pub(crate) fn keep_absent(&mut self) {
-        // What arrived while it stood still is older than it seems.
-        let hears = |from| self.membership.alive().any(|node| self.membership.heard_at(node) >= Some(from));
-        let is_back = self.partition.back_from().is_some_and(hears);
-        let is_scheduled = self.is_intermittent();
-        self.partition.keep_absent(self.ctx.now.mono, is_back, is_scheduled);
+    /// Prevents the records of absent members from expiring while this node cannot reach a majority of its
+    /// zone.
+    pub(crate) fn retain_absent_members(&mut self) {
+        // Messages that arrived while this process was paused are older than they appear.
+        let has_seen_peer_since =
+            |from| self.membership.alive().any(|node| self.membership.heard_at(node) >= Some(from));
+        let is_back = self.partition.rejoin_threshold().is_some_and(has_seen_peer_since);
+        let is_scheduled = self.is_on_scheduled_links();
+        self.partition.update_record_retention(self.ctx.now.mono, is_back, is_scheduled);
     }
 
-    /// Whether more than half of the nodes on land of this zone are alive, of those that did not
-    /// leave, were not drained, and are not revoked. Nodes whose records have expired are not
-    /// counted: one that restarts on the smaller side of a long partition takes its side for the
-    /// whole zone.
-    fn sees_most(&self) -> bool {
+    /// Returns whether more than half of this zone's nodes are alive, ignoring nodes that are on scheduled
+    /// links, have left, are drained or are revoked. Nodes whose records have expired are not counted either,
+    /// so a node that restarts on the minority side of a long partition mistakes that side for the whole
+    /// zone.
+    fn sees_zone_majority(&self) -> bool {
         let counts = |node: &NodeId| {
             self.membership.state(*node) != MemberState::Left
                 && self.service(*node) != Service::Drained
                 && !self.authority.is_revoked(&(*node).into())
         };
-        // Who left may have done so in a life of this node before.
+        // Check the record too: the node may have left before this node restarted.
         let is_missed = |(node, info): &(&NodeId, &Arc<NodeInfo>)| {
             !info.is_scheduled()
                 && info.left != Some(true)

@@ -1,11 +1,11 @@
-//! What this node's disk gave back beside records.
+//! Restores the persisted entries other than records at startup.
 
 use crate::entry::Entry;
 use crate::node::Node;
 use orbweave_model::{limit, wire};
 
 impl Node {
-    /// What this node's disk gave back.
+    /// Decodes the entries read from disk and passes each to its subsystem.
     pub(crate) fn restore_entries(&mut self, entries: &mut dyn Iterator<Item = Vec<u8>>) {
         let read = |bytes: Vec<u8>| wire::decode_open("an entry", &bytes, 2 * limit::LETTER_BYTES_MAX).ok();
         let (mut jobs, mut messages) = (Vec::new(), Vec::new());

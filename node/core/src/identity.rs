@@ -1,96 +1,114 @@
-//! Whether this process is the only one with its key.
+//! Detects whether another process is running with this node's key.
 //!
-//! Peers tell a node what was said last in its name, if that is not what it says itself. It comes
-//! from a life that the node's disk forgot, after a restored backup or a deleted store, or from
-//! another process with the same key, on a cloned disk. Both are outgrown by the next generation;
-//! only another process answers that with one more. Until it has, both run.
+//! Peers send a node the latest record signed with its key if that differs from the node's own. Such a record
+//! comes either from an incarnation that is missing from the store, after a restored backup or a deleted
+//! store, or from another process on a cloned disk. In both cases the node supersedes the record with the
+//! next generation. Only a running process responds with a still higher generation; until it does, both
+//! processes run.
 
 pub use crate::protocol::node_info::Life;
 use orbweave_model::{Hlc, Wall};
 
-/// Lives that a store remembers: nobody tells of older ones.
-const LIVES_MAX: usize = 16;
+/// Maximum number of incarnations kept in the store. Peers do not report older ones.
+const INCARNATIONS_MAX: usize = 16;
 
-/// What is known of others under this node's key.
+/// Tracks this node's incarnations, and other processes that use its key.
 #[derive(Debug, Default)]
 pub(crate) struct Identity {
-    /// The life of this process; none where it speaks as the first release does.
+    /// The incarnation of this process. `None` if it uses the protocol of the first release.
     pub own: Option<Life>,
-    /// The numbers of lives that the store knows of, the newest first.
-    lives: Vec<u64>,
-    /// The generation in which this life began. One that the store forgot was not before it.
-    began_in: u64,
-    met: Option<Met>,
-    twin: Option<Wall>,
+    /// The numbers of the incarnations in the store, newest first.
+    incarnations: Vec<u64>,
+    /// The generation in which this incarnation started. An incarnation missing from the store cannot have a
+    /// lower one.
+    start_generation: u64,
+    last_conflict: Option<ConflictingIncarnation>,
+    duplicate_started_at: Option<Wall>,
 }
 
 #[derive(Debug)]
-struct Met {
-    life: Option<Life>,
-    /// What this node said to outgrow it: a later record of that life is an answer.
-    outgrown_at: Hlc,
+struct ConflictingIncarnation {
+    incarnation: Option<Life>,
+    /// The timestamp of the record with which this node superseded the other incarnation. A later record from
+    /// that incarnation shows that it is running.
+    superseded_at: Hlc,
 }
 
-/// What it means that another life said something in this node's name.
+/// The status of another incarnation that signed a record with this node's key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Claimant {
-    /// It may be over: this node takes the generation after it.
+    /// The incarnation may have stopped. This node supersedes it with the next generation.
     Past,
-    /// It runs, and began later: it ends by itself.
+    /// The incarnation is running and started after this one, so it will exit by itself.
     Younger,
-    /// It runs, and began before this one.
+    /// The incarnation is running and started before this one.
     Older,
 }
 
 impl Identity {
-    /// Another life of a node, after those that its store knows of.
-    pub fn new(lives: Vec<u64>, own: Option<Life>, began_in: u64) -> Self {
-        let lives = own.map(|life| life.number).into_iter().chain(lives).take(LIVES_MAX).collect();
-        Self { own, lives, began_in, ..Self::default() }
+    /// Creates the state for a new incarnation, `own`, that follows those in the store.
+    pub fn new(incarnations: Vec<u64>, own: Option<Life>, start_generation: u64) -> Self {
+        let incarnations = own
+            .map(|incarnation| incarnation.number)
+            .into_iter()
+            .chain(incarnations)
+            .take(INCARNATIONS_MAX)
+            .collect();
+        Self { own, incarnations, start_generation, ..Self::default() }
     }
 
-    /// What is to be written down.
-    pub fn lives(&self) -> Vec<u64> {
-        self.lives.clone()
+    /// Returns the incarnation numbers to persist.
+    pub fn incarnations(&self) -> Vec<u64> {
+        self.incarnations.clone()
     }
 
-    /// Takes note of a life, and tells whether the store did not know of it. Versions that do not
-    /// name theirs lost nothing by it.
-    pub fn learn(&mut self, life: Option<Life>, generation: u64) -> bool {
-        let is_forgotten = |life: &Life| generation >= self.began_in && !self.lives.contains(&life.number);
-        let Some(Life { number, .. }) = life.filter(is_forgotten) else { return false };
-        self.lives.insert(0, number);
-        self.lives.truncate(LIVES_MAX);
+    /// Records an incarnation that a peer reported, and returns whether it was missing from the store.
+    /// Returns `false` for versions that do not report incarnations.
+    pub fn record_incarnation(&mut self, incarnation: Option<Life>, generation: u64) -> bool {
+        let is_missing = |incarnation: &Life| {
+            generation >= self.start_generation && !self.incarnations.contains(&incarnation.number)
+        };
+        let Some(Life { number, .. }) = incarnation.filter(is_missing) else { return false };
+        self.incarnations.insert(0, number);
+        self.incarnations.truncate(INCARNATIONS_MAX);
         true
     }
 
-    /// Another life was in this node's place, and signed at `hlc`.
-    pub fn meet(&mut self, other: Option<Life>, hlc: Hlc) -> Claimant {
-        // It took the generation after the one by which it was outgrown.
-        let answers = self.met.as_ref().is_some_and(|met| met.life == other && hlc > met.outgrown_at);
-        self.met = Some(Met { life: other, outgrown_at: Hlc { wall: Wall(u64::MAX), count: 0 } });
-        if !answers {
+    /// Classifies another incarnation that signed a record with this node's key at `hlc`.
+    pub fn on_conflict(&mut self, other: Option<Life>, hlc: Hlc) -> Claimant {
+        // A running process responds with a higher generation after this node has superseded it.
+        let has_responded = self
+            .last_conflict
+            .as_ref()
+            .is_some_and(|met| met.incarnation == other && hlc > met.superseded_at);
+        self.last_conflict = Some(ConflictingIncarnation {
+            incarnation: other,
+            superseded_at: Hlc { wall: Wall(u64::MAX), count: 0 },
+        });
+        if !has_responded {
             return Claimant::Past;
         }
-        // One of a version that does not say when it began never gives way.
-        let order = |life: Option<Life>| life.map(|life| (life.began, life.number));
+        // A version that does not report its start time never exits voluntarily.
+        let order = |incarnation: Option<Life>| {
+            incarnation.map(|incarnation| (incarnation.began, incarnation.number))
+        };
         if order(other) > order(self.own) {
             return Claimant::Younger;
         }
-        self.twin = Some(other.map_or(Wall(0), |life| life.began));
+        self.duplicate_started_at = Some(other.map_or(Wall(0), |incarnation| incarnation.began));
         Claimant::Older
     }
 
-    /// This node said who it is under a later generation.
-    pub fn outgrew(&mut self, at: Hlc) {
-        if let Some(met) = &mut self.met {
-            met.outgrown_at = at;
+    /// Records that this node has superseded the other incarnation by announcing a higher generation.
+    pub fn mark_superseded(&mut self, at: Hlc) {
+        if let Some(met) = &mut self.last_conflict {
+            met.superseded_at = at;
         }
     }
 
-    /// When the process began that has this node's key and ran before this one.
-    pub fn twin(&self) -> Option<Wall> {
-        self.twin
+    /// Returns the start time of an older running process with this node's key, if one was detected.
+    pub fn duplicate_started_at(&self) -> Option<Wall> {
+        self.duplicate_started_at
     }
 }
 
@@ -104,50 +122,64 @@ mod tests {
         Hlc { wall: Wall(ms), count: 0 }
     }
 
-    /// What this node thinks of another life that answers so often.
-    fn met(other: Option<Life>, answers: u64) -> Claimant {
+    /// Returns the classification of another incarnation after it has responded `responses` times.
+    fn classify(other: Option<Life>, responses: u64) -> Claimant {
         let mut identity = Identity::new(Vec::new(), Some(OWN), 0);
-        let mut last = identity.meet(other, at(0));
-        for n in 1..=answers {
-            identity.outgrew(at(2 * n));
-            last = identity.meet(other, at(2 * n + 1));
+        let mut last = identity.on_conflict(other, at(0));
+        for n in 1..=responses {
+            identity.mark_superseded(at(2 * n));
+            last = identity.on_conflict(other, at(2 * n + 1));
         }
         last
     }
 
     #[test]
-    fn of_two_that_run_the_younger_gives_way() {
-        let life = |number, began| Some(Life { number, began: Wall(began) });
-        assert_eq!(met(life(1, 500), 0), Claimant::Past);
-        assert_eq!(met(life(1, 500), 1), Claimant::Older);
-        assert_eq!(met(life(9, 1_500), 1), Claimant::Younger);
-        assert_eq!(met(life(1, 1_000), 1), Claimant::Older, "one of two that began together");
-        assert_eq!(met(life(9, 1_000), 1), Claimant::Younger);
-        assert_eq!(met(None, 1), Claimant::Older, "of a version that cannot give way");
+    fn younger_of_two_running_processes_exits() {
+        let incarnation = |number, began| Some(Life { number, began: Wall(began) });
+        assert_eq!(classify(incarnation(1, 500), 0), Claimant::Past);
+        assert_eq!(classify(incarnation(1, 500), 1), Claimant::Older);
+        assert_eq!(classify(incarnation(9, 1_500), 1), Claimant::Younger);
+        assert_eq!(
+            classify(incarnation(1, 1_000), 1),
+            Claimant::Older,
+            "the number breaks a tie in start time"
+        );
+        assert_eq!(classify(incarnation(9, 1_000), 1), Claimant::Younger);
+        assert_eq!(classify(None, 1), Claimant::Older, "an old version cannot exit voluntarily");
     }
 
     #[test]
-    fn a_store_knows_its_last_lives() {
-        let life = |number| Some(Life { number, began: Wall(0) });
-        let mut lives = Vec::new();
+    fn store_keeps_the_latest_incarnations() {
+        let incarnation = |number| Some(Life { number, began: Wall(0) });
+        let mut incarnations = Vec::new();
         for number in 0..20 {
-            lives = Identity::new(lives, life(number), number).lives();
+            incarnations = Identity::new(incarnations, incarnation(number), number).incarnations();
         }
-        let mut identity = Identity::new(lives, life(20), 20);
-        assert!(!identity.learn(life(20), 20) && !identity.learn(life(5), 20) && !identity.learn(None, 20));
-        assert!(!identity.learn(life(4), 4), "it is so old that it was dropped");
-        assert!(identity.learn(life(77), 20));
-        assert!(!identity.learn(life(77), 20), "it is told once");
+        let mut identity = Identity::new(incarnations, incarnation(20), 20);
+        assert!(
+            !identity.record_incarnation(incarnation(20), 20)
+                && !identity.record_incarnation(incarnation(5), 20)
+                && !identity.record_incarnation(None, 20)
+        );
+        assert!(
+            !identity.record_incarnation(incarnation(4), 4),
+            "the incarnation is so old that it was evicted"
+        );
+        assert!(identity.record_incarnation(incarnation(77), 20));
+        assert!(
+            !identity.record_incarnation(incarnation(77), 20),
+            "a missing incarnation is reported only once"
+        );
     }
 
     #[test]
-    fn a_life_that_is_over_answers_nothing_however_often_it_is_told_of() {
+    fn stopped_incarnation_is_not_a_duplicate_however_often_it_is_reported() {
         let mut identity = Identity::new(Vec::new(), Some(OWN), 0);
         let other = Some(Life { number: 1, began: Wall(500) });
         for hlc in [700, 600, 900, 800] {
-            assert_eq!(identity.meet(other, at(hlc)), Claimant::Past);
-            identity.outgrew(at(2_000));
+            assert_eq!(identity.on_conflict(other, at(hlc)), Claimant::Past);
+            identity.mark_superseded(at(2_000));
         }
-        assert_eq!(identity.twin(), None);
+        assert_eq!(identity.duplicate_started_at(), None);
     }
 }

@@ -66,7 +66,10 @@ mod catalogue;
 mod common;
 mod context;
 mod cut_off;
+#[cfg(feature = "plants")]
+mod defects;
 mod disk;
+mod dispatch;
 #[doc(hidden)]
 pub mod durability;
 mod entries;
@@ -74,7 +77,6 @@ pub mod identity;
 pub mod job;
 mod jobs;
 mod leases;
-mod letters;
 mod links;
 pub mod messages;
 mod messaging;
@@ -84,8 +86,6 @@ pub mod object;
 mod partition;
 mod placer;
 pub mod plan;
-#[cfg(feature = "plants")]
-mod plants;
 mod protocol;
 mod reconcile;
 mod records;

@@ -1,11 +1,11 @@
-//! What a new generation of a workload would change: which slots stay, start, begin
-//! anew, move or end, where, and what would not fit. By this node's view, and with
-//! nothing done: the mesh may decide otherwise a moment later.
+//! Dry run of a deployment: predicts which slots a new generation of a workload would keep, start, restart,
+//! move or stop, on which nodes, and which slots would not fit. A plan has no side effects and reflects only
+//! this node's view, so the mesh may decide differently.
 
-use crate::catalogue::{need, short};
+use crate::catalogue::{format_shortfall, need};
 use crate::messaging::Topics;
 use crate::node::Node;
-use crate::why::nowhere;
+use crate::why::explain_unplaceable;
 use crate::workload::{WorkloadOptions, WorkloadSpec};
 use orbweave_model::uses::{SharedName, Uses};
 use orbweave_model::{NodeId, WorkloadName};
@@ -16,67 +16,66 @@ use rand::SeedableRng;
 use rand_chacha::ChaCha8Rng;
 use std::sync::Arc;
 
-/// New slots of a plan whose place is sought; of more than that only the number is told.
+/// Maximum number of new slots for which a plan chooses a node. Further slots are only counted.
 pub const PLACED_MAX: u32 = 1_024;
 
-/// What a new generation would change.
+/// The predicted effect of deploying a new generation of a workload.
 #[derive(Debug, Clone)]
 pub struct Plan {
-    /// The slots, in order.
+    /// The predicted change to each slot, in slot order.
     pub slots: Vec<Planned>,
-    /// Slots beyond [`PLACED_MAX`] whose place was not sought.
+    /// Number of slots beyond [`PLACED_MAX`], for which no node was chosen.
     pub unsought: u32,
-    /// Why the release would be refused, if it would.
+    /// The reason why the release would be rejected, if any.
     pub refused: Option<String>,
 }
 
-/// What becomes of a slot.
+/// The predicted change to one slot.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Planned {
-    /// The slot.
+    /// The slot number.
     pub slot: u32,
-    /// What happens.
+    /// The kind of change.
     pub fate: Fate,
-    /// Who holds it now.
+    /// The node that currently holds the slot.
     pub from: Option<NodeId>,
-    /// Who would hold it.
+    /// The node that would hold the slot.
     pub to: Option<NodeId>,
-    /// The reason, where there is one to tell.
+    /// An explanation of the change, if there is one.
     pub why: Option<String>,
 }
 
-/// What happens to a slot.
+/// The kind of change that a plan predicts for a slot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fate {
-    /// Nothing.
+    /// The slot is unchanged.
     Stays,
-    /// It starts.
+    /// A new replica starts.
     Starts,
-    /// It begins anew where it is, beside the old one until it runs.
+    /// The replica restarts on the same node. The old instance keeps running until the new one is running.
     BeginsAnew,
-    /// Its node may not hold it any more, and another one would.
+    /// The slot moves to another node, because its current node would not be allowed to hold it.
     Moves,
-    /// It ends.
+    /// The replica stops.
     Ends,
-    /// No node can take it.
+    /// No node can take the slot.
     Nowhere,
 }
 
 impl Plan {
-    /// Whether anything would change.
+    /// Returns whether the deployment would change anything.
     pub fn changes(&self) -> bool {
         self.unsought > 0 || self.slots.iter().any(|slot| slot.fate != Fate::Stays)
     }
 
-    /// Whether all that is wanted would run.
+    /// Returns whether all requested replicas would run.
     pub fn fits(&self) -> bool {
         self.refused.is_none() && self.slots.iter().all(|slot| slot.fate != Fate::Nowhere)
     }
 }
 
 impl Node {
-    /// What this specification would change if it were handed in. The order of a rollout is not
-    /// part of it.
+    /// Predicts the effect of submitting `spec`. The order of a rollout is not part of the plan.
     pub fn plan(&self, name: &WorkloadName, spec: &WorkloadSpec) -> Plan {
         let wanted = if spec.deleted { 0 } else { spec.replicas };
         let before = self.catalogue.workloads().get(name);
@@ -85,9 +84,9 @@ impl Node {
             Err(why) => (Vec::new(), Some(why)),
         };
         let refused =
-            refused.or_else(|| self.may_be_as_exclusive(name, spec).err()).map(|why| why.to_string());
-        let anew = before.is_none_or(|before| before.run_key != spec.run_key());
-        let mut candidates = self.everybody(name, spec);
+            refused.or_else(|| self.validate_exclusivity(name, spec).err()).map(|why| why.to_string());
+        let needs_restart = before.is_none_or(|before| before.run_key != spec.run_key());
+        let mut candidates = self.all_candidates(name, spec);
         let known = before.map_or(0, |before| before.slots());
         let ends = (wanted..known).flat_map(|slot| self.holdings(name, slot));
         for holding in ends.filter(|holding| holding.phase != Phase::Draining) {
@@ -95,94 +94,94 @@ impl Node {
                 holder.ending += 1;
             }
         }
-        // Every plan of one view is the same.
+        // A fixed seed makes the plan deterministic for a given view.
         let mut rng = ChaCha8Rng::from_seed([0; 32]);
         let mut plan = Plan { slots: Vec::new(), unsought: 0, refused };
-        let (mut sought, mut is_full) = (0, false);
+        let (mut placed_count, mut is_full) = (0, false);
         let on_each_node = spec.is_on_each_node();
         let need = need(name, 0, spec, &imports);
-        let covered = self.catalogue.covered_if(&self.ctx, name, spec);
+        let covered = self.catalogue.preview_coverage(&self.ctx, name, spec);
         for slot in 0..wanted.max(known) {
             let holdings = self.holdings(name, slot);
-            let keeper = rivals::keeper(spec.reconcile.unwrap_or_default(), &holdings);
-            let from = keeper.map(|keeper| keeper.holder);
+            let winner = rivals::keeper(spec.reconcile.unwrap_or_default(), &holdings);
+            let from = winner.map(|winner| winner.holder);
             let planned = |fate, to, why| Planned { slot, fate, from, to, why };
-            let unmet = from.and_then(|holder| self.why_it_would_yield(name, slot, holder, spec));
-            let elsewhere = from.is_none().then(|| self.who_keeps_elsewhere(name, slot)).flatten();
+            let unmet = from.and_then(|holder| self.yield_reason_under(name, slot, holder, spec));
+            let elsewhere = from.is_none().then(|| self.describe_remote_holder(name, slot)).flatten();
             if slot >= wanted {
                 plan.slots.extend(from.map(|_| planned(Fate::Ends, None, None)));
                 plan.slots.extend(elsewhere.map(|zone| planned(Fate::Ends, None, Some(zone))));
                 continue;
             }
-            // With one on each node that can take it nothing else is missing.
-            let none_more = plan.refused.is_some() || covered.is_some_and(|c| slot >= c.replicas);
-            is_full |= on_each_node && none_more && !plan.slots.is_empty();
+            // A per-node workload is complete once every eligible node has a replica.
+            let is_exhausted = plan.refused.is_some() || covered.is_some_and(|c| slot >= c.replicas);
+            is_full |= on_each_node && is_exhausted && !plan.slots.is_empty();
             if is_full && from.is_none() {
                 continue;
             }
             if let Some(covered) = covered.filter(|covered| slot >= covered.replicas) {
                 let fate = if from.is_some() || elsewhere.is_some() { Fate::Ends } else { Fate::Nowhere };
-                plan.slots.push(planned(fate, None, Some(short(spec, covered))));
+                plan.slots.push(planned(fate, None, Some(format_shortfall(spec, covered))));
                 continue;
             }
             if let Some(zone) = elsewhere {
-                let fate = if anew { Fate::BeginsAnew } else { Fate::Stays };
+                let fate = if needs_restart { Fate::BeginsAnew } else { Fate::Stays };
                 plan.slots.push(planned(fate, None, Some(zone)));
                 continue;
             }
             if let (Some(holder), None) = (from, &unmet) {
-                let fate = if anew { Fate::BeginsAnew } else { Fate::Stays };
+                let fate = if needs_restart { Fate::BeginsAnew } else { Fate::Stays };
                 plan.slots.push(planned(fate, Some(holder), None));
                 continue;
             }
             if let Some(why) = &plan.refused {
-                let why = format!("its release is refused: {why}");
+                let why = format!("the release is rejected: {why}");
                 plan.slots.push(planned(Fate::Nowhere, None, Some(why)));
                 continue;
             }
-            if sought == PLACED_MAX {
+            if placed_count == PLACED_MAX {
                 plan.unsought += 1;
                 continue;
             }
-            sought += 1;
+            placed_count += 1;
             let choice = Choice::new(Need { slot, ..need }, &candidates);
             let best = choice.best(&mut rng);
             is_full = on_each_node && best.is_none() && !plan.slots.is_empty();
             if is_full {
-                // One too many on a node that keeps another.
+                // This is a surplus replica on a node that already keeps another one.
                 plan.slots.extend(from.map(|_| planned(Fate::Ends, None, unmet)));
                 continue;
             }
-            if let (None, Some(zones)) = (best, self.zones_with_room(spec)) {
+            if let (None, Some(zones)) = (best, self.describe_zones_with_capacity(spec)) {
                 let fate = if from.is_some() { Fate::Moves } else { Fate::Starts };
                 plan.slots.push(planned(fate, None, Some(zones)));
                 continue;
             }
             let Some((to, _)) = best else {
                 let verdicts: Vec<Verdict> = candidates.iter().map(|c| choice.judge(c)).collect();
-                plan.slots.push(planned(Fate::Nowhere, None, nowhere(spec, verdicts.iter())));
+                plan.slots.push(planned(Fate::Nowhere, None, explain_unplaceable(spec, verdicts.iter())));
                 continue;
             };
             let fate = if from.is_some() { Fate::Moves } else { Fate::Starts };
             plan.slots.push(planned(fate, Some(to), unmet));
-            if let Some(taken) = candidates.iter_mut().find(|c| c.node == to) {
-                taken.held = taken.held.saturating_add(1);
-                taken.load = taken.load.saturating_add(1);
-                taken.free = taken.free.minus(&need.resources);
+            if let Some(chosen) = candidates.iter_mut().find(|c| c.node == to) {
+                chosen.held = chosen.held.saturating_add(1);
+                chosen.load = chosen.load.saturating_add(1);
+                chosen.free = chosen.free.minus(&need.resources);
             }
         }
         plan
     }
 
-    /// What a workload that is to run may use of the world outside the mesh; none if it is deleted or
-    /// not known.
+    /// Returns the external resources that a workload may use, or `None` if the workload is deleted or
+    /// unknown.
     pub fn uses_of(&self, name: &WorkloadName) -> Option<&Arc<Uses>> {
         let desired = self.catalogue.workloads().get(name).filter(|desired| !desired.spec.deleted);
         desired.map(|desired| &desired.uses)
     }
 
-    /// [`Node::uses_of`] without the shared stores that the workload may not open: those of other namespaces,
-    /// and those that do not exist.
+    /// Like [`Node::uses_of`], but omits the shared stores that the workload may not open: those in other
+    /// namespaces, and those that do not exist.
     #[doc(hidden)]
     pub fn granted_uses(&self, name: &WorkloadName) -> Option<Uses> {
         let mut uses = Uses::clone(self.uses_of(name)?);
@@ -196,8 +195,8 @@ impl Node {
         Some(uses)
     }
 
-    /// The specification of a workload that holds, as its bytes; what it is today is
-    /// where a change begins.
+    /// Returns the encoded specification that is in effect for a workload, updated with its current voters.
+    /// Use it as the basis for a change.
     pub fn spec_of(&self, name: &WorkloadName) -> Option<Vec<u8>> {
         let desired = self.catalogue.workloads().get(name)?;
         let exclusive = self.exclusive(name).cloned();

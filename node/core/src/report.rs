@@ -1,4 +1,4 @@
-//! What a node can tell about itself and its mesh. Reading changes nothing.
+//! Read-only reports on a node and its view of the mesh.
 
 use crate::message::Load;
 use crate::node::Node;
@@ -15,198 +15,204 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Slots beyond those that are wanted which a report names: a claim may say any number.
+/// Maximum number of slots beyond the desired count that a report lists. A claim can contain arbitrarily
+/// many.
 const SURPLUS_MAX: usize = 1_024;
 
-/// Tells whether a node's records changed.
+/// An opaque version of a node's record store, for detecting changes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct StoreVersion {
     arrivals: Mark,
     records: usize,
 }
 
-/// A node as this one sees it.
+/// This node's view of a member.
 #[derive(Debug, Clone)]
 pub struct MemberReport {
     /// The node.
     pub node: NodeId,
-    /// Its name.
+    /// The node's name.
     pub name: String,
-    /// Its state.
+    /// The node's membership state.
     pub state: MemberState,
-    /// What it says of itself.
+    /// The contents of the node's record.
     pub info: NodeInfo,
-    /// Its load, as far as it was heard.
+    /// The load that the node last reported, if any.
     pub load: Option<Load>,
-    /// The round trip to it.
+    /// The round-trip time to the node.
     pub rtt: Option<Duration>,
-    /// How long ago it was heard.
+    /// Time since the node was last seen.
     pub heard: Option<Duration>,
-    /// Whether a link is up.
+    /// Whether a link to the node is up.
     pub linked: bool,
 }
 
-/// A workload as this node sees it.
+/// This node's view of a workload.
 #[derive(Debug, Clone)]
 pub struct WorkloadReport {
-    /// Its name.
+    /// The workload's name.
     pub name: WorkloadName,
-    /// The specification that holds.
+    /// The specification that is in effect.
     pub spec: WorkloadSpec,
-    /// When it was said.
+    /// Timestamp of the specification.
     pub hlc: Hlc,
-    /// The release, or why it is refused here.
+    /// The release, or the reason why this node rejects it.
     pub release: Result<Release, String>,
 }
 
-/// A workload that is handed in.
+/// A workload that is being submitted.
 #[derive(Debug, Clone)]
 pub struct Submission {
-    /// Its name.
+    /// The workload's name.
     pub name: WorkloadName,
-    /// Where requests for it would come in.
+    /// The workload's HTTP route, if any.
     pub route: Option<Route>,
-    /// Its release, verified.
+    /// The workload's verified release.
     pub release: Release,
 }
 
-/// A slot and a holder of it.
+/// A slot and one of its holders.
 #[derive(Debug, Clone)]
 pub struct SlotReport {
-    /// The slot.
+    /// The slot number.
     pub slot: u32,
-    /// Its claim; none while it is vacant.
+    /// The holder's claim, or `None` if the slot is vacant.
     pub holding: Option<Holding>,
-    /// The generation that it answers with, by its claim.
+    /// The generation that is serving, according to the claim.
     pub generation: Option<u64>,
-    /// On this node: the instance, how far it is and since when.
+    /// If this node holds the slot: the instance, its stage, and the time spent in that stage.
     pub here: Option<(Option<InstanceId>, &'static str, Duration)>,
-    /// The zone that keeps it, where that is another one.
+    /// The zone that holds the slot, if it is another zone.
     pub zone: Option<String>,
-    /// Whether that zone runs it, by its leader's word.
+    /// Whether the leader of that other zone reports the slot as running.
     pub elsewhere_runs: bool,
 }
 
-/// A workload that requests can reach.
+/// The routing information for a workload.
 #[derive(Debug, Clone)]
 pub struct RouteReport {
     /// The workload.
     pub name: WorkloadName,
-    /// Where requests come in, if any do.
+    /// The workload's HTTP route, if any.
     pub route: Option<Route>,
-    /// Replicas that answer: node, slot, and the round trip where measured.
+    /// The running replicas: node, slot and round-trip time, if measured.
     pub replicas: Vec<(NodeId, u32, Option<Duration>)>,
-    /// Whom to ask where another zone runs it, and the round trip: on a gateway those of that
-    /// zone, elsewhere the gateways of this one.
+    /// The next hops to replicas in other zones, with their round-trip times. On a gateway these are the
+    /// remote zone's gateways, and on other nodes the local zone's gateways.
     pub beyond: Vec<(NodeId, Option<Duration>)>,
 }
 
-/// How full a table of the node is.
+/// The usage of one of the node's size-limited tables.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TableReport {
-    /// What is in it.
+    /// A description of the table's contents.
     pub name: &'static str,
-    /// How many there are.
+    /// Current number of entries.
     pub entries: usize,
-    /// How many there may be.
+    /// Maximum number of entries.
     pub bound: usize,
 }
 
 impl Node {
-    /// This node.
+    /// Returns this node's ID.
     pub fn id(&self) -> NodeId {
         self.ctx.me
     }
 
-    /// Its mesh.
+    /// Returns the ID of this node's mesh.
     pub fn mesh(&self) -> MeshId {
         self.ctx.mesh
     }
 
-    /// Who may do what, as far as this node has heard.
+    /// Returns the keys and roles of the mesh, as known to this node.
     pub fn authority(&self) -> &Authority {
         &self.authority
     }
 
-    /// What the corrected wall clock shows when the operating system's shows this.
+    /// Converts a reading of the system clock to this node's corrected wall-clock time.
     pub fn corrected(&self, wall: Wall) -> Wall {
         self.ctx.clock.read(wall)
     }
 
-    /// What peers are told of the time when the operating system's clock shows this.
+    /// Converts a reading of the system clock to the time that this node reports to peers.
     pub fn told(&self, wall: Wall) -> Wall {
-        self.ctx.clock.told(wall)
+        self.ctx.clock.time_for_peers(wall)
     }
 
-    /// Another after each change of what it holds.
+    /// Returns a version that changes whenever this node's records change.
     pub fn store_version(&self) -> StoreVersion {
         StoreVersion { arrivals: self.records.store().mark(), records: self.records.store().len() }
     }
 
-    /// How many records it holds.
+    /// Returns the number of records that this node stores.
     pub fn record_count(&self) -> usize {
         self.records.store().len()
     }
 
-    /// The digests of all records, in order of their identities: equal on two nodes
-    /// that have converged.
+    /// Returns the digests of all records, ordered by record ID. They are equal on two nodes that have
+    /// converged.
     pub fn digests(&self) -> impl Iterator<Item = orbweave_model::Hash> {
         self.records.store().iter().map(|r| r.digest())
     }
 
-    /// All records, in order of their identities.
+    /// Returns all records, ordered by ID.
     pub fn records(&self) -> impl Iterator<Item = &Record> {
         self.records.store().iter()
     }
 
-    /// How full its tables are that peers can fill.
+    /// Returns the usage of the tables that peers can fill.
     pub fn tables(&self) -> [TableReport; 8] {
         let table = |name, entries, bound| TableReport { name, entries, bound };
-        // There are vacancies of wanted slots only; whoever asks often is spared the sum.
+        // The desired slots limit the vacancies. Skip the sum if there are no vacancies, because this is
+        // called often.
         let slots = match self.placer.vacancy_count() {
             0 => 0,
             _ => self.catalogue.workloads().values().map(|d| d.slots() as usize).sum(),
         };
         [
             table("records", self.records.store().len(), limit::RECORDS_MAX),
-            table("records from the future", self.records.held_back(), crate::records::HELD_BACK_MAX),
-            table("expired records on disk", self.records.kept(), crate::records::KEPT_MAX),
-            table("sessions", self.sync.sessions(), crate::sync::SESSIONS_MAX),
+            table("records from the future", self.records.held_back_count(), crate::records::HELD_BACK_MAX),
+            table(
+                "expired records on disk",
+                self.records.retained_expired_count(),
+                crate::records::RETAINED_EXPIRED_MAX,
+            ),
+            table("sessions", self.sync.session_count(), crate::sync::SESSIONS_MAX),
             table("peers", self.links.len(), limit::MEMBERS_MAX),
-            table("loads of candidates", self.placer.answer_count(), limit::MEMBERS_MAX),
+            table("loads of candidates", self.placer.candidate_report_count(), limit::MEMBERS_MAX),
             table("scheduled links", self.links.fleet_len(), crate::fleet::FLEET_MAX),
             table("vacancies", self.placer.vacancy_count(), slots),
         ]
     }
 
-    /// How many nodes count as alive here, this one too.
+    /// Returns the number of nodes that this node considers alive, including itself.
     pub fn alive_count(&self) -> usize {
         self.membership.alive().count()
     }
 
-    /// What a node is, as this one sees it.
+    /// Returns the state of `node`, as seen by this node.
     pub fn member_state(&self, node: NodeId) -> MemberState {
         let is_alive = |node| node == self.ctx.me || self.membership.is_alive(node);
         let scheduled = self.links.scheduled_state(&self.ctx, is_alive, node);
         scheduled.unwrap_or_else(|| self.membership.state(node))
     }
 
-    /// Whether a node is on scheduled links, by its record.
+    /// Returns whether a node is on scheduled links, according to its record.
     pub fn is_scheduled(&self, node: NodeId) -> bool {
-        self.links.is_scheduled(node) || (node == self.ctx.me && self.is_intermittent())
+        self.links.is_scheduled(node) || (node == self.ctx.me && self.is_on_scheduled_links())
     }
 
-    /// Every node that it has a record of, itself included.
+    /// Returns a report on every node for which this node has a record, including itself.
     pub fn members(&self) -> Vec<MemberReport> {
         let report = |(&node, info): (&NodeId, &Arc<NodeInfo>)| {
-            let here = node == self.ctx.me;
+            let is_local = node == self.ctx.me;
             MemberReport {
                 node,
                 name: self.name(node),
-                state: if here { MemberState::Alive } else { self.member_state(node) },
+                state: if is_local { MemberState::Alive } else { self.member_state(node) },
                 info: NodeInfo::clone(info),
-                load: if here { Some(self.load_now()) } else { self.load_of(node) },
-                rtt: if here { None } else { self.links.rtt(node) },
+                load: if is_local { Some(self.current_load()) } else { self.load_of(node) },
+                rtt: if is_local { None } else { self.links.rtt(node) },
                 heard: self
                     .links
                     .last_seen(node)
@@ -218,24 +224,24 @@ impl Node {
         self.nodes.iter().map(report).collect()
     }
 
-    /// The nodes that it has a record of.
+    /// Returns the IDs of the nodes for which this node has a record.
     pub fn known(&self) -> impl Iterator<Item = NodeId> {
         self.nodes.keys().copied()
     }
 
-    /// Whether it has a record of a node and sees it as alive.
+    /// Returns whether this node has a record of `node` and considers it alive.
     pub fn sees_alive(&self, node: NodeId) -> bool {
         let alive = || node == self.ctx.me || self.member_state(node) == MemberState::Alive;
         self.nodes.contains_key(&node) && alive()
     }
 
-    /// Whether it knows what shall run of a workload, be it nothing.
+    /// Returns whether this node has a specification of the workload, even if it is a deletion.
     pub fn wants(&self, name: &WorkloadName) -> bool {
         self.catalogue.workloads().contains_key(name)
     }
 
-    /// Whether another node knows of the same workloads, wants the same of each, and
-    /// accepts the same releases.
+    /// Returns whether `other` has the same workloads with the same specifications, and accepts the same
+    /// releases.
     pub fn wants_the_same(&self, other: &Node) -> bool {
         let pairs = || self.catalogue.workloads().iter().zip(other.catalogue.workloads());
         self.catalogue.workloads().len() == other.catalogue.workloads().len()
@@ -244,10 +250,10 @@ impl Node {
             })
     }
 
-    /// The nodes that are held for dead: what they were asked is not answered any more.
-    /// One that left in order is not among them.
+    /// Returns the nodes that are considered down, so that pending requests to them will get no response.
+    /// Nodes that left gracefully are not included.
     pub fn down(&self) -> BTreeSet<NodeId> {
-        let down = |node: &NodeId| match self.intermittent_counts(*node) {
+        let down = |node: &NodeId| match self.scheduled_claims_count(*node) {
             Some(counts) => !counts,
             None => {
                 self.membership.state(*node) == MemberState::Down || self.membership.is_unreachable(*node)
@@ -256,12 +262,12 @@ impl Node {
         self.nodes.keys().copied().filter(|n| *n != self.ctx.me && down(n)).collect()
     }
 
-    /// Every workload, deleted ones included.
+    /// Returns a report on every workload, including deleted ones.
     pub fn workloads(&self) -> Vec<WorkloadReport> {
         self.catalogue.workloads().keys().filter_map(|name| self.workload(name)).collect()
     }
 
-    /// One of them. `None` if this node never heard of it.
+    /// Returns a report on one workload, or `None` if it is unknown to this node.
     pub fn workload(&self, name: &WorkloadName) -> Option<WorkloadReport> {
         let desired = self.catalogue.workloads().get(name)?;
         Some(WorkloadReport {
@@ -272,23 +278,23 @@ impl Node {
         })
     }
 
-    /// The components of all workloads: what members may fetch.
+    /// Returns the hashes of all workloads' components, which members may fetch.
     pub fn components(&self) -> BTreeSet<Hash> {
         self.catalogue.components()
     }
 
-    /// The members that are alive.
+    /// Returns the live members.
     pub fn alive(&self) -> Vec<NodeId> {
         self.membership.alive().collect()
     }
 
-    /// Whether nothing runs here, and all that was said of that is durable.
+    /// Returns whether this node runs nothing and has persisted all records that it submitted to disk.
     pub fn holds_nothing(&self) -> bool {
         self.agent.is_idle() && !self.records.has_uncommitted()
     }
 
-    /// What a record that is not yet taken in would bring, its release verified. `None`
-    /// where it is about no workload, or deletes one.
+    /// Decodes a workload record without accepting it, and verifies its release. Returns `None` if the record
+    /// is of another kind or deletes the workload.
     pub fn submission(&self, record: &[u8]) -> Result<Option<Submission>, String> {
         let record = Record::open(record, self.ctx.mesh, &*self.ctx.check).map_err(|e| e.to_string())?;
         if record.id().kind != RecordKind::WORKLOAD {
@@ -302,62 +308,63 @@ impl Node {
         Ok(Some(Submission { name, route: spec.route, release }))
     }
 
-    /// The slots of a workload: one entry a holder, and one for a slot without any.
+    /// Returns a report on the slots of a workload: one entry per holder, and one for each slot without a
+    /// holder.
     pub fn slots(&self, name: &WorkloadName) -> Vec<SlotReport> {
         let mut reports = Vec::new();
-        let mut all: Vec<Vec<Holding>> = vec![Vec::new(); self.slots_reported(name) as usize];
+        let mut all: Vec<Vec<Holding>> = vec![Vec::new(); self.reported_slot_count(name) as usize];
         for (&holder, claim) in self.catalogue.claims().get(name).into_iter().flatten() {
             for range in claim.ranges.iter().filter(|_| self.counts(holder)) {
                 let (epoch, phase, score) = (range.epoch, range.phase, range.score);
                 let slots =
                     (range.slots.start..range.slots.end).zip(all.iter_mut().skip(range.slots.start as usize));
                 for (slot, holdings) in slots {
-                    let yields = self.yields(name, slot, holder);
+                    let yields = self.should_yield(name, slot, holder);
                     holdings.push(Holding { holder, epoch, phase, score, yields });
                 }
             }
         }
-        // What is on each node lacks no slot but where a node lacks its own.
+        // For a per-node workload, an unheld slot is reported only if a node is missing its replica.
         let is_on_each =
             self.catalogue.workloads().get(name).is_some_and(|desired| desired.is_on_each_node());
         for (slot, holdings) in (0..).zip(all) {
             if holdings.is_empty()
                 && (!is_on_each || self.placer.vacancy(&self.catalogue, name, slot).is_some())
             {
-                reports.push(self.slot_elsewhere(name, slot));
+                reports.push(self.unheld_slot_report(name, slot));
             }
             reports.extend(holdings.into_iter().map(|holding| self.slot_report(name, slot, holding)));
         }
         reports
     }
 
-    /// Those that are wanted, and up to the last one that is held here.
-    fn slots_reported(&self, name: &WorkloadName) -> u32 {
+    /// Returns the number of slots to report: the desired count, extended to the last slot held on this node.
+    fn reported_slot_count(&self, name: &WorkloadName) -> u32 {
         let last = self.agent.slots_of(name).next_back();
         self.slots_wanted(name).max(last.map_or(0, |(slot, _)| slot + 1))
     }
 
-    /// How many slots of a workload shall have a holder.
+    /// Returns the desired number of slots of a workload.
     pub fn slots_wanted(&self, name: &WorkloadName) -> u32 {
         self.catalogue.workloads().get(name).map_or(0, |d| d.slots())
     }
 
-    /// How many slots of a workload a node holds, by its claim.
+    /// Returns the number of a workload's slots that `node` claims.
     pub fn held_of(&self, name: &WorkloadName, node: NodeId) -> u32 {
         self.catalogue.held_by(name, node)
     }
 
-    /// The nodes that claim a slot of a workload, wanted or not.
+    /// Returns the nodes that claim any slot of a workload, including slots beyond the desired count.
     pub fn holders(&self, name: &WorkloadName) -> BTreeSet<NodeId> {
         let claims = self.catalogue.claims().get(name).into_iter().flatten();
         let holding = claims.filter(|(_, claim)| !claim.ranges.is_empty());
         holding.map(|(holder, _)| *holder).filter(|holder| self.counts(*holder)).collect()
     }
 
-    /// The slots beyond those of [`slots`](Self::slots) which other nodes still hold,
-    /// [`SURPLUS_MAX`] of them at most: their holders have not heard of it yet, or drain.
+    /// Returns up to [`SURPLUS_MAX`] slots beyond those of [`slots`](Self::slots) that other nodes still
+    /// hold. Their holders are draining them, or have not received the change yet.
     pub fn surplus(&self, name: &WorkloadName) -> Vec<SlotReport> {
-        let reported = self.slots_reported(name);
+        let reported = self.reported_slot_count(name);
         let claims = self.catalogue.claims().get(name).into_iter().flatten();
         let others = claims.filter(|(holder, _)| **holder != self.ctx.me && self.counts(**holder));
         let slots: BTreeSet<u32> = others
@@ -374,45 +381,50 @@ impl Node {
     }
 
     fn slot_report(&self, name: &WorkloadName, slot: u32, holding: Holding) -> SlotReport {
-        let here = (holding.holder == self.ctx.me).then(|| self.here(name, slot)).flatten();
+        let here = (holding.holder == self.ctx.me).then(|| self.local_slot_status(name, slot)).flatten();
         let claim = self.catalogue.claims().get(name).and_then(|c| c.get(&holding.holder));
         let generation = claim.and_then(|c| c.at(slot)).and_then(|r| r.generation);
-        let (zone, elsewhere_runs) = self.zone_elsewhere(name, slot);
+        let (zone, elsewhere_runs) = self.remote_zone_of_slot(name, slot);
         SlotReport { slot, holding: Some(holding), generation, here, zone, elsewhere_runs }
     }
 
-    /// A slot that no node of this zone holds.
-    fn slot_elsewhere(&self, name: &WorkloadName, slot: u32) -> SlotReport {
-        let (zone, elsewhere_runs) = self.zone_elsewhere(name, slot);
-        let keeper = zone.as_ref().and_then(|_| self.zone_keeper(name, slot));
-        let allotment = keeper.and_then(|keeper| self.zones.allotment(name, keeper.holder));
-        let generation = allotment.and_then(|allotment| allotment.claim.at(slot)?.generation);
+    /// Returns the report for a slot that no node in this zone holds.
+    fn unheld_slot_report(&self, name: &WorkloadName, slot: u32) -> SlotReport {
+        let (zone, elsewhere_runs) = self.remote_zone_of_slot(name, slot);
+        let winner = zone.as_ref().and_then(|_| self.winning_zone_claim(name, slot));
+        let assignment = winner.and_then(|winner| self.zones.assignment_record(name, winner.holder));
+        let generation = assignment.and_then(|assignment| assignment.claim.at(slot)?.generation);
         SlotReport { slot, holding: None, generation, here: None, zone, elsewhere_runs }
     }
 
-    fn zone_elsewhere(&self, name: &WorkloadName, slot: u32) -> (Option<String>, bool) {
+    fn remote_zone_of_slot(&self, name: &WorkloadName, slot: u32) -> (Option<String>, bool) {
         let runs = match self.assignment(name, slot) {
             Assignment::Vacant | Assignment::Here => return (None, false),
             Assignment::Elsewhere => false,
             Assignment::RunsElsewhere => true,
         };
-        let keeper = self.zone_keeper(name, slot).map(|keeper| keeper.holder);
-        (keeper.and_then(|keeper| self.zones.zone_of(keeper)).map(str::to_owned), runs)
+        let winner = self.winning_zone_claim(name, slot).map(|winner| winner.holder);
+        (winner.and_then(|winner| self.zones.zone_of(winner)).map(str::to_owned), runs)
     }
 
-    fn here(&self, name: &WorkloadName, slot: u32) -> Option<(Option<InstanceId>, &'static str, Duration)> {
+    fn local_slot_status(
+        &self,
+        name: &WorkloadName,
+        slot: u32,
+    ) -> Option<(Option<InstanceId>, &'static str, Duration)> {
         let slot = self.agent.slots().get(&(name.clone(), slot))?;
-        Some((slot.instance_ids().next(), slot.stage_in_words(), self.ctx.now.mono.since(slot.since)))
+        Some((slot.instance_ids().next(), slot.stage_name(), self.ctx.now.mono.since(slot.since)))
     }
 
-    /// Every workload that is not deleted, with the replicas that answer.
+    /// Returns the routing information for every workload that is not deleted, including its running
+    /// replicas.
     pub fn routes(&self) -> Vec<RouteReport> {
         let live = self.catalogue.workloads().iter().filter(|(_, d)| !d.spec.deleted);
         live.map(|(name, desired)| {
             let mut replicas = Vec::new();
             for (&holder, claim) in self.catalogue.claims().get(name).into_iter().flatten() {
                 let dark = self.links.is_scheduled(holder) && !self.links.is_linked(holder);
-                if !self.counts(holder) || dark || self.membership.is_heard_indirectly(holder) {
+                if !self.counts(holder) || dark || self.membership.is_seen_indirectly(holder) {
                     continue;
                 }
                 let rtt = if holder == self.ctx.me { Some(Duration::ZERO) } else { self.links.rtt(holder) };

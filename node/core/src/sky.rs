@@ -1,5 +1,5 @@
-//! Where nodes are, and when those on scheduled links can be reached: what a map is drawn from. It
-//! follows from what nodes say of themselves and from the time alone, and nothing is decided by it.
+//! Map data: the positions of nodes, and the passes of nodes on scheduled links. It is derived only from node
+//! records and the time, and is used only for display.
 
 use crate::link_plan::{Chart, LinkPlan, PlannedPass};
 use crate::node::Node;
@@ -8,81 +8,84 @@ use orbweave_model::{NodeId, Wall};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Orbits that are computed.
+/// Maximum number of orbits that are computed.
 pub const ORBITS_MAX: usize = 256;
-/// Places on the ground.
+/// Maximum number of ground stations that are included.
 pub const SITES_MAX: usize = 1_024;
-/// Passes, the first ones.
+/// Maximum number of passes that are included, earliest first.
 pub const PASSES_MAX: usize = 1_024;
-/// Points of an orbit.
+/// Number of steps in which an orbit is sampled.
 pub const POINTS: u32 = 96;
-/// How far ahead passes are sought.
+/// How far into the future passes are predicted.
 pub const AHEAD: Duration = Duration::from_secs(6 * 3_600);
-/// Passes that began before this are told from here on.
-const BEHIND: Duration = Duration::from_secs(20 * 60);
-/// Orbits reach this much beyond one turn, so that a picture of them can be a while old.
-const BEYOND: Duration = Duration::from_secs(15 * 60);
-/// Shorter passes may be left out.
+/// How far into the past the search for passes starts. A pass that started earlier is reported as starting at
+/// that time.
+const PASS_LOOKBACK: Duration = Duration::from_secs(20 * 60);
+/// How far an orbit's track extends beyond one period, so that a display can use it for a while.
+const ORBIT_OVERLAP: Duration = Duration::from_secs(15 * 60);
+/// Minimum duration of a pass that is guaranteed to be found.
 const SHORTEST_PASS: Duration = Duration::from_secs(60);
 
-/// All that is known of places, orbits and passes.
+/// The ground stations, orbits and passes of a mesh at one point in time.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Sky {
-    /// Places on the ground.
+    /// The ground stations.
     pub sites: Vec<Site>,
-    /// Ways around the Earth.
+    /// The orbits of the satellites.
     pub orbits: Vec<Orbit>,
-    /// Times in which a satellite can be reached, in their order, those that are open first.
+    /// The periods in which a satellite is reachable, sorted by start time, so that passes in progress come
+    /// first.
     pub passes: Vec<Pass>,
-    /// Nodes that are not in it for want of room.
+    /// Number of nodes that were omitted because a limit was reached.
     pub left_out: usize,
 }
 
-/// A node on the ground.
+/// The location of a ground station.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Site {
     /// The node.
     pub node: NodeId,
-    /// North is positive.
+    /// Latitude in degrees; north is positive.
     pub latitude_deg: f64,
-    /// East is positive.
+    /// Longitude in degrees; east is positive.
     pub longitude_deg: f64,
-    /// It reaches satellites from here on above its horizon.
+    /// Minimum elevation above the horizon at which a satellite is reachable, in degrees.
     pub min_elevation_deg: f64,
 }
 
-/// Where a satellite is, point by point, for a little more than one turn.
+/// A satellite's positions, sampled over slightly more than one orbital period.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Orbit {
     /// The node.
     pub node: NodeId,
-    /// Once around the Earth.
+    /// The orbital period.
     pub period: Duration,
-    /// When it is at the first point.
+    /// Time of the first point.
     pub begins: Wall,
-    /// From one point to the next.
+    /// Time between two consecutive points.
     pub step: Duration,
-    /// Fixed to the Earth.
+    /// The positions, in Earth-fixed coordinates.
     pub points: Vec<Vec3>,
 }
 
-/// A time in which a node on scheduled links can be reached.
+/// A period in which a node on scheduled links is reachable.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Pass {
-    /// From here,
+    /// Start of the pass.
     pub begins: Wall,
-    /// to here.
+    /// End of the pass.
     pub ends: Wall,
-    /// The node.
+    /// The node on scheduled links.
     pub node: NodeId,
-    /// By whom; by anybody, if nobody is named.
+    /// The ground station that can reach the node, or `None` for any node.
     pub station: Option<NodeId>,
-    /// How high above the horizon of the station it stands halfway, where that is computed.
+    /// Elevation above the station's horizon at the midpoint of the pass, in degrees, if the pass was
+    /// computed from an orbit.
     pub elevation_deg: Option<f64>,
 }
 
 impl Sky {
-    /// The sky at a time, by the plans of nodes.
+    /// Computes the ground stations, orbits and passes at `now` from the nodes' contact plans.
     pub fn at(now: Wall, plans: &BTreeMap<NodeId, LinkPlan>) -> Self {
         let mut sky = Self::default();
         let (mut satellites, mut stations) = (Vec::new(), Vec::new());
@@ -108,19 +111,19 @@ impl Sky {
                     sky.left_out += 1;
                     continue;
                 }
-                sky.orbits.extend(Orbit::of(node, &satellite, now));
+                sky.orbits.extend(Orbit::sample(node, &satellite, now));
                 satellites.push((node, satellite));
             }
-            let agreed = |pass: PlannedPass| Pass {
+            let from_planned = |pass: PlannedPass| Pass {
                 begins: pass.begins,
                 ends: pass.ends,
                 node,
                 station: pass.host,
                 elevation_deg: None,
             };
-            sky.passes.extend(passes.into_iter().filter(|pass| pass.ends > now).map(agreed));
+            sky.passes.extend(passes.into_iter().filter(|pass| pass.ends > now).map(from_planned));
         }
-        sky.passes.extend(passes(now, satellites, stations));
+        sky.passes.extend(predict_passes(now, satellites, stations));
         sky.passes.sort_by_key(|pass| (pass.begins, pass.node, pass.station));
         sky.passes.truncate(PASSES_MAX);
         sky
@@ -128,18 +131,19 @@ impl Sky {
 }
 
 impl Orbit {
-    /// None where the elements lead nowhere any more.
-    fn of(node: NodeId, satellite: &Satellite, begins: Wall) -> Option<Self> {
+    /// Samples a satellite's orbit from the time `begins`. Returns `None` if its orbital elements cannot be
+    /// propagated that far.
+    fn sample(node: NodeId, satellite: &Satellite, begins: Wall) -> Option<Self> {
         let period = satellite.period();
-        let step = (period + BEYOND) / POINTS;
+        let step = (period + ORBIT_OVERLAP) / POINTS;
         let at = |i: u32| satellite.whereabouts(&Moment::at(begins + step * i));
         let points = (0..=POINTS).map(at).collect::<Option<Vec<Vec3>>>()?;
         Some(Self { node, period, begins, step, points })
     }
 }
 
-/// Passes of satellites over stations that are not over.
-fn passes(
+/// Returns the current and upcoming passes of `satellites` over `stations`.
+fn predict_passes(
     now: Wall,
     satellites: Vec<(NodeId, Satellite)>,
     stations: Vec<(NodeId, GroundStation)>,
@@ -149,7 +153,7 @@ fn passes(
     }
     let (nodes, satellites): (Vec<NodeId>, Vec<Satellite>) = satellites.into_iter().unzip();
     let (hosts, stations): (Vec<NodeId>, Vec<GroundStation>) = stations.into_iter().unzip();
-    let search = Search::new(now - BEHIND, BEHIND + AHEAD, SHORTEST_PASS);
+    let search = Search::new(now - PASS_LOOKBACK, PASS_LOOKBACK + AHEAD, SHORTEST_PASS);
     let found = search.and_then(|search| search.passes(&satellites, &stations)).unwrap_or_default();
     let pass = |pass: orbweave_contact::Pass| {
         let Window { begins, ends, .. } = pass.window;
@@ -167,7 +171,7 @@ fn passes(
 }
 
 impl Node {
-    /// What nodes say of where they are and when they can be reached.
+    /// Returns the contact plans that nodes have published in their records.
     pub fn link_plans(&self) -> BTreeMap<NodeId, LinkPlan> {
         self.nodes.iter().filter_map(|(&node, info)| Some((node, info.plan.clone()?))).collect()
     }
@@ -191,7 +195,8 @@ mod tests {
             satellites_per_plane: 1,
             phasing: 0,
             epoch: NOW,
-            // The Earth turns the station under this one: it passes four times within six hours.
+            // The Earth's rotation moves the station under this plane, which gives four passes within six
+            // hours.
             plane: 6,
             slot: 0,
         };
@@ -219,38 +224,38 @@ mod tests {
             assert!(!sees(pass.begins - Duration::from_secs(1)) && !sees(pass.ends + Duration::from_secs(1)));
             assert!(pass.elevation_deg.unwrap() > 10.0);
         }
-        // Asked in the middle of a pass, it still tells when that began.
+        // A query in the middle of a pass still reports the pass's start time.
         let first = sky.passes[0];
         let halfway = Wall(first.begins.0.midpoint(first.ends.0));
         assert!(Sky::at(halfway, &plans).passes[0].begins.0.abs_diff(first.begins.0) <= 1_000);
     }
 
     #[test]
-    fn an_orbit_is_told_for_more_than_one_turn() {
+    fn an_orbit_is_sampled_for_more_than_one_period() {
         let sky = Sky::at(NOW, &plans());
         let orbit = &sky.orbits[0];
         let reaches = orbit.begins + orbit.step * POINTS;
-        assert!(reaches > NOW + orbit.period + BEYOND - Duration::from_secs(1));
+        assert!(reaches > NOW + orbit.period + ORBIT_OVERLAP - Duration::from_secs(1));
         assert!(orbit.points.iter().all(|p| (p.norm() - 6_928.0).abs() < 1.0));
     }
 
     #[test]
-    fn agreed_passes_count_until_they_are_over() {
+    fn planned_passes_are_reported_until_they_end() {
         let pass = |begins: u64, ends: u64| PlannedPass {
             begins: Wall(NOW.0 + begins),
             ends: Wall(NOW.0 + ends),
             host: None,
         };
         let plan = LinkPlan { passes: Some(vec![pass(0, 10), pass(20, 30)]), ..LinkPlan::default() };
-        let told = |now: u64| {
+        let reported = |now: u64| {
             let sky = Sky::at(Wall(NOW.0 + now), &BTreeMap::from([(SATELLITE, plan.clone())]));
             sky.passes.iter().map(|pass| pass.begins.0 - NOW.0).collect::<Vec<_>>()
         };
-        assert_eq!((told(9), told(10), told(30)), (vec![0, 20], vec![20], vec![]));
+        assert_eq!((reported(9), reported(10), reported(30)), (vec![0, 20], vec![20], vec![]));
     }
 
     #[test]
-    fn what_is_too_much_is_left_out_and_counted() {
+    fn nodes_beyond_the_limits_are_omitted_and_counted() {
         let many = |plan: &LinkPlan, n: usize| {
             let id =
                 |i: usize| NodeId(std::array::from_fn(|k| if k == 0 { i as u8 } else { (i >> 8) as u8 }));

@@ -1,4 +1,4 @@
-//! The papers of a mesh, and contexts of its nodes, for tests of single parts.
+//! Fixtures for unit tests: the keys and trust documents of a mesh, and node contexts.
 
 use crate::catalogue::{self, Catalogue};
 use crate::context::Context;
@@ -19,31 +19,31 @@ use rand_chacha::ChaCha8Rng;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// When each test begins.
-pub const BEGIN: Now = Now { mono: Mono(7_200_000_000_000), wall: Wall(1_800_000_000_000) };
+/// The time at which every test starts.
+pub const START_TIME: Now = Now { mono: Mono(7_200_000_000_000), wall: Wall(1_800_000_000_000) };
 const DAY: Duration = Duration::from_secs(24 * 3_600);
 
-/// Signatures cost more than all that is tested here.
-pub struct Believe;
+/// A signature check that accepts everything, because real verification would dominate the test time.
+pub struct AcceptAllSignatures;
 
-impl SignatureCheck for Believe {
+impl SignatureCheck for AcceptAllSignatures {
     fn check(&self, _: &PublicKey, _: Domain, _: &[u8], _: &Signature) -> bool {
         true
     }
 }
 
-impl Opener for Believe {}
+impl Opener for AcceptAllSignatures {}
 
-/// Nodes have no names but their ids.
-pub struct Names;
+/// Uses each node's short id as its name.
+pub struct ShortIdNames;
 
-impl catalogue::view::Others for Names {
+impl catalogue::view::NodeNames for ShortIdNames {
     fn name(&self, node: NodeId) -> String {
         node.short()
     }
 }
 
-/// What a node of this zone says of itself.
+/// Returns a default `NodeInfo` for a node in `zone`.
 pub fn node_info(zone: &str) -> NodeInfo {
     let capacity = Resources { cpu_milli: 100, memory_bytes: 100, instances: 100, ..Resources::default() };
     NodeInfo {
@@ -62,19 +62,19 @@ pub fn node_info(zone: &str) -> NodeInfo {
     }
 }
 
-pub struct Papers {
+pub struct TestMesh {
     pub mesh: MeshId,
     pub authority: Authority,
-    /// May hand in work.
+    /// Key that may submit workloads.
     pub operator: SecretKey,
     pub second_operator: SecretKey,
-    /// May let nodes in, and bound namespaces.
+    /// Key that may admit nodes and set namespace quotas.
     pub admission: SecretKey,
     publisher: SecretKey,
     root: SecretKey,
 }
 
-impl Papers {
+impl TestMesh {
     pub fn new() -> Self {
         let [root, operator, second_operator, admission, publisher] =
             [201, 202, 203, 204, 205].map(|n| SecretKey::from_bytes([n; 32]));
@@ -89,10 +89,10 @@ impl Papers {
                 Grant { key: admission.public(), roles: Roles::ADMIT },
             ],
             partition_max_ms: 7 * DAY.as_millis() as u64,
-            created: Wall(BEGIN.wall.0 - DAY.as_millis() as u64),
+            created: Wall(START_TIME.wall.0 - DAY.as_millis() as u64),
             salt: [1; 16],
         };
-        let (mesh, genesis) = Genesis::verify(&genesis.sign(&[&root]), None, &Believe).unwrap();
+        let (mesh, genesis) = Genesis::verify(&genesis.sign(&[&root]), None, &AcceptAllSignatures).unwrap();
         Self {
             mesh,
             authority: Authority::new(mesh, genesis),
@@ -104,21 +104,21 @@ impl Papers {
         }
     }
 
-    /// Everybody hears that a key was revoked.
+    /// Revokes `key` in the shared authority.
     pub fn revoke(&mut self, key: PublicKey) {
         let statement = TrustStatement::Revoke { key }.sign(self.mesh, &[&self.root]);
-        self.authority.apply(&statement, &Believe).unwrap();
+        self.authority.apply(&statement, &AcceptAllSignatures).unwrap();
     }
 
-    /// The context of a node that has this number.
+    /// Returns a node context whose key and random seed are derived from `number`.
     pub fn context(&self, number: u8) -> Context {
         let key = SecretKey::from_bytes([number; 32]);
         let rng = ChaCha8Rng::from_seed([number; 32]);
-        let clocks = (BEGIN, Clock::new(Wall(0)), HlcClock::after(Hlc::default()));
-        Context::new((key, self.mesh), Arc::new(Believe), rng, clocks)
+        let clocks = (START_TIME, Clock::new(Wall(0)), HlcClock::after(Hlc::default()));
+        Context::new((key, self.mesh), Arc::new(AcceptAllSignatures), rng, clocks)
     }
 
-    /// A signed release that is good from then on.
+    /// Returns a signed release that is valid from `not_before`.
     pub fn release(&self, name: &str, not_before: Wall) -> Vec<u8> {
         let statement = ReleaseStatement {
             name: name.into(),
@@ -130,42 +130,42 @@ impl Papers {
             exports: Vec::new(),
             publisher: self.publisher.public(),
             not_before,
-            expires: BEGIN.wall + DAY * 30,
+            expires: START_TIME.wall + DAY * 30,
             sequence: 1,
             mesh: Some(self.mesh),
         };
         statement.sign(&self.publisher)
     }
 
-    /// A specification of so many replicas that take one instance each.
+    /// Returns a specification with `replicas` replicas that need one instance each.
     pub fn spec(&self, replicas: u32) -> WorkloadSpec {
-        let release = self.release("program", BEGIN.wall);
+        let release = self.release("program", START_TIME.wall);
         let need = Resources { instances: 1, ..Resources::default() };
         WorkloadSpec { deleted: false, replicas, release, need, ..WorkloadSpec::deletion(1) }
     }
 
-    /// An operator hands in a specification, in a mesh of one zone or of several.
-    pub fn specify(
+    /// Submits an operator-signed specification to the catalogue. `is_many_zones` selects a multi-zone mesh.
+    pub fn submit_spec(
         &self,
         (ctx, catalogue): (&mut Context, &mut Catalogue),
         name: &WorkloadName,
         spec: &WorkloadSpec,
         is_many_zones: bool,
     ) {
-        let bytes = self.record(&self.operator, RecordKind::WORKLOAD, name.as_str(), spec.encode());
+        let bytes = self.sign_record(&self.operator, RecordKind::WORKLOAD, name.as_str(), spec.encode());
         let mut store = Store::new(1);
         store.merge(Record::open(&bytes, self.mesh, &*ctx.check).unwrap());
         let view = catalogue::view::View {
             store: &store,
             authority: &self.authority,
-            is_many_zones,
-            others: &Names,
+            is_multi_zone: is_many_zones,
+            names: &ShortIdNames,
         };
         catalogue.review_workload(ctx, &view, name);
     }
 
-    /// A record that a key signs at the beginning.
-    pub fn record(&self, by: &SecretKey, kind: RecordKind, key: &str, body: Vec<u8>) -> Vec<u8> {
-        Record::sign(by, self.mesh, kind, key, Hlc { wall: BEGIN.wall, count: 0 }, body)
+    /// Returns a record signed by `signer` and timestamped at the start of the test.
+    pub fn sign_record(&self, signer: &SecretKey, kind: RecordKind, key: &str, body: Vec<u8>) -> Vec<u8> {
+        Record::sign(signer, self.mesh, kind, key, Hlc { wall: START_TIME.wall, count: 0 }, body)
     }
 }

@@ -1,5 +1,6 @@
-//! Why a slot is where it is, or nowhere: an answer in words, and the facts behind it.
-//! Reading changes nothing; any node can be asked, and answers by its own view.
+//! Explains the placement of a slot, as text and as structured data.
+//!
+//! The query is read-only. Any node can serve it, based on its own view of the mesh.
 
 use crate::agent::AssignedSlot;
 use crate::catalogue::Desired;
@@ -18,87 +19,88 @@ use orbweave_state::membership::MemberState;
 use std::fmt::Write;
 use std::time::Duration;
 
-/// Placers of a vacant slot that are named.
-const PLACERS_NAMED: usize = 3;
-/// Reasons that are put into words.
-const REASONS_TOLD: usize = 3;
+/// Maximum number of placers listed for a vacant slot.
+const PLACERS_LISTED_MAX: usize = 3;
+/// Maximum number of rejection reasons included in an explanation.
+const REASONS_LISTED_MAX: usize = 3;
 
-/// Why a slot is where it is, or nowhere.
+/// An explanation of why a slot is placed on its node, or is not placed.
 #[derive(Debug, Clone)]
 pub struct Why {
-    /// The slot.
+    /// The slot number.
     pub slot: u32,
-    /// The answer in words.
+    /// The explanation as text.
     pub answer: String,
-    /// Who holds it, by claims of nodes that are alive.
+    /// The claims of live nodes on the slot.
     pub holdings: Vec<Holding>,
-    /// Who keeps it.
+    /// The node whose claim on the slot wins.
     pub keeper: Option<NodeId>,
-    /// Who places it when it is vacant, the first first.
+    /// The nodes responsible for placing the slot when it is vacant, in priority order.
     pub placers: Vec<NodeId>,
-    /// Whom this node has offered it.
+    /// The node to which this node has offered the slot.
     pub offered_to: Option<NodeId>,
-    /// When this node acts on it, if it stays vacant.
+    /// Time until this node tries to place the slot, if it stays vacant.
     pub acts_in: Option<Duration>,
-    /// Every node that is known, and what speaks for and against it.
+    /// All known nodes, each evaluated as a candidate for the slot.
     pub places: Vec<Place>,
 }
 
-/// A node as a place for a slot.
+/// The evaluation of a node as a candidate for a slot.
 #[derive(Debug, Clone)]
 pub struct Place {
-    /// The node.
+    /// The candidate node.
     pub node: NodeId,
-    /// Whether it can take the slot.
+    /// Whether the node can take the slot, or the reason why not.
     pub verdict: Verdict,
-    /// Slots of the workload that it holds.
+    /// Number of the workload's slots that the node holds.
     pub held: u32,
-    /// What counts for and against it; nothing of one that cannot take the slot.
+    /// The contribution of each placement term to the score. Empty if the node cannot take the slot.
     pub shares: Vec<Share>,
 }
 
 impl Place {
-    /// Its score; higher is better.
+    /// Returns the candidate's total score; higher is better.
     pub fn score(&self) -> i64 {
         self.shares.iter().map(|share| share.value).sum()
     }
 }
 
 impl Node {
-    /// Why a slot is where it is. `None` if this node never heard of the workload.
+    /// Explains the placement of a slot. Returns `None` if the workload is unknown to this node.
     pub fn why(&self, name: &WorkloadName, slot: u32) -> Option<Why> {
         let desired = self.catalogue.workloads().get(name)?;
         let holdings = self.holdings(name, slot);
-        let keeper = rivals::keeper(desired.rule(), &holdings).copied();
+        let keeper = rivals::keeper(desired.conflict_policy(), &holdings).copied();
         let vacancy = self.placer.vacancy(&self.catalogue, name, slot);
-        let places = self.places(name, slot, desired);
+        let places = self.evaluate_candidates(name, slot, desired);
         let offered_to = vacancy.and_then(Vacancy::offered_to);
-        let answer = self.answer_in_words(name, slot, desired, &holdings, keeper, offered_to, &places);
+        let answer = self.explain_slot(name, slot, desired, &holdings, keeper, offered_to, &places);
         Some(Why {
             slot,
             answer,
             holdings,
             keeper: keeper.map(|keeper| keeper.holder),
-            placers: self.placer_view().first_placers(name, slot, PLACERS_NAMED),
+            placers: self.placer_view().first_placers(name, slot, PLACERS_LISTED_MAX),
             offered_to,
             acts_in: vacancy.map(|v| v.next_at().since(self.ctx.now.mono)),
             places,
         })
     }
 
-    /// Every node that is known, as a place for a slot.
-    fn places(&self, name: &WorkloadName, slot: u32, desired: &Desired) -> Vec<Place> {
-        let mut candidates = self.everybody(name, &desired.spec);
+    /// Evaluates every known node as a candidate for a slot.
+    fn evaluate_candidates(&self, name: &WorkloadName, slot: u32, desired: &Desired) -> Vec<Place> {
+        let mut candidates = self.all_candidates(name, &desired.spec);
         self.placer_view().remove_slot(&mut candidates, name, slot, &desired.spec);
         if let Some(vacancy) = self.placer.vacancy(&self.catalogue, name, slot) {
-            vacancy.note_refusals(&mut candidates);
+            vacancy.apply_refusals(&mut candidates);
         }
         let choice = Choice::new(desired.need(name, slot), &candidates);
-        candidates.iter().map(|candidate| place(&choice, candidate)).collect()
+        candidates.iter().map(|candidate| evaluate_candidate(&choice, candidate)).collect()
     }
 
-    /// Every node that is known, those that cannot be asked now with the reason.
-    pub(crate) fn everybody(&self, name: &WorkloadName, spec: &WorkloadSpec) -> Vec<Candidate<'_>> {
+    /// Returns every known node as a candidate. Nodes that are currently unreachable are marked with the
+    /// reason.
+    pub(crate) fn all_candidates(&self, name: &WorkloadName, spec: &WorkloadSpec) -> Vec<Candidate<'_>> {
         let nodes: Vec<NodeId> = self.nodes.keys().copied().collect();
         let mut candidates = self.candidates(&nodes, name, spec);
         for candidate in candidates.iter_mut().filter(|c| c.node != self.ctx.me) {
@@ -108,7 +110,7 @@ impl Node {
                     candidate.hindrance = Some(Verdict::Dark(until.map(|until| until.0)));
                 }
                 _ => {
-                    // What it held is placed anew.
+                    // The node's slots will be placed elsewhere.
                     (candidate.held, candidate.ending) = (0, 0);
                     candidate.hindrance = Some(Verdict::Gone);
                 }
@@ -117,8 +119,11 @@ impl Node {
         candidates
     }
 
-    #[expect(clippy::too_many_arguments, reason = "the facts of one answer, gathered once")]
-    fn answer_in_words(
+    #[expect(
+        clippy::too_many_arguments,
+        reason = "the inputs of one explanation, computed once by the caller"
+    )]
+    fn explain_slot(
         &self,
         name: &WorkloadName,
         slot: u32,
@@ -130,72 +135,81 @@ impl Node {
     ) -> String {
         let spec = &desired.spec;
         if let Some(keeper) = keeper {
-            return self.held_in_words(name, slot, desired, holdings, keeper);
+            return self.explain_held_slot(name, slot, desired, holdings, keeper);
         }
         if spec.deleted {
             return format!("{name} is deleted");
         }
-        if let Some(why) = self.catalogue.uncovered_in_words(name, slot) {
-            return format!("{name}/{slot} runs nowhere: {why}");
+        if let Some(why) = self.catalogue.quota_refusal(name, slot) {
+            return format!("{name}/{slot} is not running: {why}");
         }
         if slot >= spec.replicas {
-            return format!("{name} has {} slots, from 0 on", spec.replicas);
+            return format!("{name} has {} slots, numbered from 0", spec.replicas);
         }
-        if let Some(why) = self.refusal_of(name, slot) {
-            return format!("{name}/{slot} runs nowhere: its release is refused here: {why}");
+        if let Some(why) = self.release_rejection(name, slot) {
+            return format!("{name}/{slot} is not running: this node rejected its release: {why}");
         }
         if let Some(to) = offered_to {
             return format!("{name}/{slot} is offered to {}", self.name(to));
         }
-        if let Some(words) = self.awaited_in_words(name, slot) {
-            return words;
+        if let Some(text) = self.describe_awaited_holder(name, slot) {
+            return text;
         }
-        if let Some(words) = self.elsewhere_in_words(name, slot) {
-            return words;
+        if let Some(text) = self.explain_remote_slot(name, slot) {
+            return text;
         }
         let runs = places.iter().any(|place| place.held > 0);
         if spec.is_on_each_node() && runs && self.placer.vacancy(&self.catalogue, name, slot).is_none() {
-            return format!("{name}/{slot} is not needed: there is one on each node that may have it");
+            return format!("{name}/{slot} is not needed: every eligible node already has a replica");
         }
-        if let Some(why) = nowhere(spec, places.iter().map(|place| &place.verdict)) {
-            return format!("{name}/{slot} runs nowhere: {why}");
+        if let Some(why) = explain_unplaceable(spec, places.iter().map(|place| &place.verdict)) {
+            return format!("{name}/{slot} is not running: {why}");
         }
         if self.assignment(name, slot) == Assignment::Vacant {
             return format!(
-                "{name}/{slot} is held by no zone yet: the leader of the zone whose turn it is takes it"
+                "{name}/{slot} is not assigned to a zone yet: the leader of the next zone in line will \
+                 claim it"
             );
         }
         if let ClockVerdict::Disputed(peer, ahead_ms) = self.ctx.clock.verdict(self.ctx.now.mono) {
             let (span, peer) = (span_in_words(ahead_ms), self.name(peer));
-            return format!("{name}/{slot} waits until clocks agree: this node's is {span} that of {peer}");
+            return format!(
+                "{name}/{slot} is waiting for clocks to agree: this node's clock is {span} that of {peer}"
+            );
         }
         if !self.placer.is_settled() {
-            return format!("{name}/{slot} has no holder that is known here: this node looks around first");
+            return format!(
+                "{name}/{slot} has no known holder: this node is still discovering the state of its zone"
+            );
         }
         format!("{name}/{slot} has no holder yet: the next placer is about to offer it")
     }
 
-    /// Where another zone keeps the slot.
-    fn elsewhere_in_words(&self, name: &WorkloadName, slot: u32) -> Option<String> {
-        let how = match self.assignment(name, slot) {
+    /// Describes a slot that is assigned to another zone. Returns `None` for any other slot.
+    fn explain_remote_slot(&self, name: &WorkloadName, slot: u32) -> Option<String> {
+        let status = match self.assignment(name, slot) {
             Assignment::Vacant | Assignment::Here => return None,
             Assignment::Elsewhere => "is being prepared in",
             Assignment::RunsElsewhere => "runs in",
         };
-        let keeper = self.zone_keeper(name, slot)?;
+        let keeper = self.winning_zone_claim(name, slot)?;
         let (leader, zone) = (self.name(keeper.holder), self.zones.zone_of(keeper.holder)?);
-        Some(format!("{name}/{slot} {how} zone {zone} (epoch {}), says its leader {leader}", keeper.epoch))
+        Some(format!(
+            "{name}/{slot} {status} zone {zone} (epoch {}), as reported by its leader {leader}",
+            keeper.epoch
+        ))
     }
 
-    /// Of exclusive work, which voters are lost, or who had it last, if that may still run it.
-    fn lent_in_words(&self, name: &WorkloadName, slot: u32, keeper: NodeId) -> Option<String> {
+    /// Explains why a slot of exclusive work has no lease yet: voters are unreachable, or the previous
+    /// holder's lease may still be valid.
+    fn explain_lease_wait(&self, name: &WorkloadName, slot: u32, keeper: NodeId) -> Option<String> {
         let exclusive = self.exclusive(name)?;
-        let is_here = |voter: NodeId| voter == self.ctx.me || self.membership.is_alive(voter);
-        if !exclusive.is_most(|(_, voter)| is_here(voter)) {
-            let lost = exclusive.lenders().iter().filter(|voter| !is_here(**voter));
+        let is_reachable = |voter: NodeId| voter == self.ctx.me || self.membership.is_alive(voter);
+        if !exclusive.is_most(|(_, voter)| is_reachable(voter)) {
+            let lost = exclusive.lenders().iter().filter(|voter| !is_reachable(**voter));
             let lost: Vec<String> = lost.map(|voter| self.name(*voter)).collect();
             return Some(format!(
-                "most of its voters must lend it, and {} cannot be reached",
+                "it needs a lease from a majority of its voters, and {} cannot be reached",
                 lost.join(" and ")
             ));
         }
@@ -203,11 +217,11 @@ impl Node {
         let votes = self.votes(name, slot).into_iter().map(|(_, vote)| vote);
         let last = votes.max_by_key(|vote| vote.ballot)?.holder;
         (last != keeper).then(|| {
-            format!("{} had it last, and its lease of {lease:?} must be over first", self.name(last))
+            format!("the previous holder was {}, whose lease of {lease:?} must expire first", self.name(last))
         })
     }
 
-    fn held_in_words(
+    fn explain_held_slot(
         &self,
         name: &WorkloadName,
         slot: u32,
@@ -216,74 +230,81 @@ impl Node {
         keeper: Holding,
     ) -> String {
         let holder = self.name(keeper.holder);
-        let how = match keeper.phase {
+        let status = match keeper.phase {
             Phase::Preparing => "is being prepared on",
             Phase::Running => "runs on",
-            Phase::Draining => "drains on",
+            Phase::Draining => "is draining on",
         };
-        let mut answer = format!("{name}/{slot} {how} {holder} (epoch {})", keeper.epoch);
+        let mut text = format!("{name}/{slot} {status} {holder} (epoch {})", keeper.epoch);
         let here = self.agent.slots().get(&(name.clone(), slot)).filter(|_| keeper.holder == self.ctx.me);
-        if let Some((failures, at)) = here.and_then(AssignedSlot::retry) {
+        if let Some((failures, at)) = here.and_then(AssignedSlot::pending_retry) {
             let seconds = at.since(self.ctx.now.mono).as_secs();
-            let _ = write!(answer, ", which failed {failures} times and tries again in {seconds} s");
+            let _ = write!(text, ", where it failed {failures} times; retrying in {seconds} s");
         }
         if keeper.phase == Phase::Preparing
-            && let Some(why) = self.lent_in_words(name, slot, keeper.holder)
+            && let Some(why) = self.explain_lease_wait(name, slot, keeper.holder)
         {
-            let _ = write!(answer, "; {why}");
+            let _ = write!(text, "; {why}");
         }
-        if let Some(why) = self.why_it_yields(name, slot, keeper.holder) {
-            let _ = write!(answer, "; it goes to another node once one runs it: {why}");
+        if let Some(why) = self.yield_reason(name, slot, keeper.holder) {
+            let _ = write!(text, "; it will move once another node is running it: {why}");
         }
-        if let Some(away) = self.stands_in_for(name, slot, keeper.epoch) {
-            let _ = write!(answer, "; it stands in for {}, which takes it back", self.name(away));
+        if let Some(away) = self.surrogate_for(name, slot, keeper.epoch) {
+            let _ =
+                write!(text, "; it is a surrogate for {}, which will take the slot back", self.name(away));
         }
         if holdings.len() > 1 {
             let others = holdings.iter().filter(|h| h.holder != keeper.holder).map(|h| self.name(h.holder));
             let others = others.collect::<Vec<_>>().join(", ");
-            let _ = write!(answer, "; {others} holds it too, and gives it up once {holder} runs it");
+            let _ = write!(
+                text,
+                "; it is also held by {others}, which will release it once {holder} is running it"
+            );
         }
-        if let Some(why) = self.who_runs_elsewhere(name, slot) {
-            let _ = write!(answer, "; it drains here: {why}");
+        if let Some(why) = self.describe_remote_runner(name, slot) {
+            let _ = write!(text, "; it is draining here: {why}");
         }
         if desired.spec.deleted {
-            answer.push_str("; the workload is deleted, and what is asked of it is finished");
-        } else if let Some(why) = self.catalogue.uncovered_in_words(name, slot) {
-            let _ = write!(answer, "; {why}, and what is asked of it is finished");
+            text.push_str("; the workload is deleted, so the replica is finishing its pending requests");
+        } else if let Some(why) = self.catalogue.quota_refusal(name, slot) {
+            let _ = write!(text, "; {why}, so the replica is finishing its pending requests");
         } else if slot >= desired.spec.replicas {
             let wanted = desired.spec.replicas;
-            let _ = write!(answer, "; only {wanted} are wanted, and what is asked of it is finished");
+            let _ = write!(
+                text,
+                "; the replica count is {wanted}, so this replica is finishing its pending requests"
+            );
         }
-        answer
+        text
     }
 }
 
-fn place(choice: &Choice<'_>, candidate: &Candidate<'_>) -> Place {
+fn evaluate_candidate(choice: &Choice<'_>, candidate: &Candidate<'_>) -> Place {
     let verdict = choice.judge(candidate);
     let shares = if verdict == Verdict::Fits { choice.shares(candidate) } else { Vec::new() };
     Place { node: candidate.node, verdict, held: candidate.held, shares }
 }
 
-/// Why no node takes a slot, in words. `None` if one fits.
-pub(crate) fn nowhere<'a>(
+/// Explains why no node can take a slot. Returns `None` if a node can.
+pub(crate) fn explain_unplaceable<'a>(
     spec: &WorkloadSpec,
     verdicts: impl Iterator<Item = &'a Verdict> + Clone,
 ) -> Option<String> {
     if let Some((one, other)) = spec.requires.contradiction() {
-        return Some(format!("its conditions `{one}` and `{other}` contradict one another"));
+        return Some(format!("its conditions `{one}` and `{other}` contradict each other"));
     }
     if verdicts.clone().any(|verdict| *verdict == Verdict::Fits) {
         return None;
     }
     let count = verdicts.clone().count();
     let reasons = Reason::of(verdicts);
-    let told: Vec<String> = reasons
+    let listed: Vec<String> = reasons
         .iter()
-        .take(REASONS_TOLD)
+        .take(REASONS_LISTED_MAX)
         .map(|Reason { verdict, nodes }| format!("{nodes} of {count}: {verdict}"))
         .collect();
-    Some(match told.is_empty() {
-        true => "no node is known here".to_owned(),
-        false => format!("no node can take it ({})", told.join("; ")),
+    Some(match listed.is_empty() {
+        true => "there are no known nodes".to_owned(),
+        false => format!("no node can take it ({})", listed.join("; ")),
     })
 }

@@ -1,4 +1,4 @@
-//! The boundary between the store drivers and the node that runs them.
+//! The interface between the store drivers and the node that runs them.
 
 use crate::files::Files;
 use futures::future::BoxFuture;
@@ -10,33 +10,35 @@ use orbweave_net::Net;
 use std::sync::Arc;
 use tokio::sync::oneshot;
 
-/// A read of the node's state.
+/// A closure that reads the node's state.
 pub type Question = Box<dyn FnOnce(&Node) + Send>;
 
-/// An operation for the core.
+/// A store operation to be executed by the core.
 #[derive(Debug)]
 pub struct Operation {
-    /// The store and what to do with it.
+    /// The target store and the operation to perform.
     pub request: StoreRequest,
     /// For [`Node::finish_upload`]: the nodes on which the upload is durable.
     pub holders: Option<Vec<NodeId>>,
 }
 
-/// The running node.
+/// Access to the running node, as needed by the store drivers.
 pub trait Host: Send + Sync + 'static {
-    /// Queues a question, which runs between two inputs. A stopping node drops it.
+    /// Queues a closure that reads the node's state between two inputs. The closure is dropped if the node is
+    /// stopping.
     fn inspect(&self, question: Question) -> BoxFuture<'_, ()>;
-    /// Runs an operation.
-    fn operate(&self, operation: Operation) -> BoxFuture<'_, Result<StoreOutcome, StoreError>>;
-    /// The operating system's clock.
-    fn wall(&self) -> Wall;
-    /// A random id.
-    fn upload_id(&self) -> std::io::Result<UploadId>;
+    /// Executes a store operation.
+    fn execute(&self, operation: Operation) -> BoxFuture<'_, Result<StoreOutcome, StoreError>>;
+    /// Returns the operating system's wall-clock time.
+    fn wall_time(&self) -> Wall;
+    /// Generates a random upload ID.
+    fn new_upload_id(&self) -> std::io::Result<UploadId>;
     /// A random number that identifies this process among the writers of a store.
     fn incarnation(&self) -> std::io::Result<u64>;
 }
 
-/// The stores and containers of all workloads, as one node uses and holds them. Clones share their state.
+/// One node's driver for the stores and containers of all workloads, acting as both client and replica.
+/// Clones share their state.
 #[derive(Clone)]
 pub struct Driver(Arc<Inner>);
 
@@ -48,12 +50,12 @@ struct Inner {
 }
 
 impl Driver {
-    /// The driver of node `id`.
+    /// Creates the driver for node `id`.
     pub fn new(host: impl Host, id: NodeId, net: Net, files: Arc<Files>) -> Self {
         Self(Arc::new(Inner { host: Box::new(host), id, net, files }))
     }
 
-    /// The objects on this node's disk.
+    /// Returns the object files on this node's disk.
     pub fn files(&self) -> &Arc<Files> {
         &self.0.files
     }
@@ -70,13 +72,13 @@ impl Driver {
         &self.0.net
     }
 
-    /// Reads the node's state. None if the node is stopping.
-    pub(crate) async fn ask<T: Send + 'static>(
+    /// Runs `query` on the node's state and returns its result, or `None` if the node is stopping.
+    pub(crate) async fn query_node<T: Send + 'static>(
         &self,
-        question: impl FnOnce(&Node) -> T + Send + 'static,
+        query: impl FnOnce(&Node) -> T + Send + 'static,
     ) -> Option<T> {
-        let (answer, answered) = oneshot::channel();
-        self.host().inspect(Box::new(move |node| drop(answer.send(question(node))))).await;
-        answered.await.ok()
+        let (sender, receiver) = oneshot::channel();
+        self.host().inspect(Box::new(move |node| drop(sender.send(query(node))))).await;
+        receiver.await.ok()
     }
 }

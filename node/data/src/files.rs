@@ -1,7 +1,8 @@
-//! The bytes of objects that this node has: a file for each upload, in a folder for each container.
+//! On-disk storage of objects: one directory per container and one file per upload.
 //!
-//! A file begins with the object as it is. Behind it come the hashes of its pieces, then its name and length, and how
-//! long these are. It is put in its place once all of it is on the disk.
+//! A file contains the object's bytes, the hashes of its chunks, a trailer with the object's name and size,
+//! and the length of that trailer. The file is renamed to its final path only after it has been synced to
+//! disk.
 
 use bytes::Bytes;
 use minicbor::{Decode, Encode};
@@ -22,122 +23,132 @@ use std::time::{Duration, Instant};
 use tempfile::NamedTempFile;
 use tokio::task::spawn_blocking;
 
-/// The name and the length of an object, as they are written behind it.
-const ABOUT_BYTES_MAX: usize = 2 * 1024;
-/// What a container may take of the disk, as a multiple of what it may hold: what was replaced goes a little later.
-const SHARE_OF_DISK: u64 = 3;
-/// What an upload is called that is not complete. The name of none begins so.
-const UNFINISHED: &str = ".";
+/// Maximum size of the encoded trailer, which holds an object's name and size.
+const TRAILER_BYTES_MAX: usize = 2 * 1024;
+/// Disk space that a container may use, as a multiple of its size limit. Replaced objects are deleted only
+/// after a delay.
+const DISK_USAGE_FACTOR: u64 = 3;
+/// File name prefix of incomplete uploads. No upload ID starts with this prefix.
+const TEMP_FILE_PREFIX: &str = ".";
 
-/// A container: one that was deleted for good and made anew is another.
+/// Identifies a container. A container that is deleted with its data and then recreated has a different
+/// identity.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 #[cbor(map)]
 pub struct Place {
-    /// Whose it is.
+    /// The workload that owns the container.
     #[n(0)]
     pub workload: WorkloadName,
-    /// Its name in the manifest.
+    /// The container's name in the manifest.
     #[n(1)]
     pub container: String,
-    /// Since when.
+    /// The time at which the workload's stores were created.
     #[n(2)]
     pub since: Wall,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
-struct About {
+struct Trailer {
     #[n(0)]
     name: String,
     #[n(1)]
     size: u64,
 }
 
-/// What is here of a container.
+/// The uploads of one container that are stored on this node.
 #[derive(Default)]
-struct Held {
-    uploads: BTreeMap<UploadId, Upload>,
-    /// What they take of the disk, and those that are being written.
+struct ContainerFiles {
+    uploads: BTreeMap<UploadId, UploadFile>,
+    /// Disk space used by the uploads, including those still being written.
     bytes: u64,
 }
 
-impl Held {
+impl ContainerFiles {
     fn is_empty(&self) -> bool {
         self.uploads.is_empty() && self.bytes == 0
     }
 }
 
-struct Upload {
+struct UploadFile {
     bytes: u64,
-    /// Since when this node knows that nobody will ask for it any more.
-    unnamed: Option<Instant>,
-    /// When it was last written, or reported to the core as present. None before that, since the start.
-    claimed: Option<Instant>,
+    /// When this node first saw that the index does not reference the upload.
+    unreferenced_since: Option<Instant>,
+    /// When the upload was last written or reported to the core as present. `None` if neither has happened
+    /// since the node started.
+    claimed_at: Option<Instant>,
 }
 
-/// Checks that a folder's disk has space for this many bytes.
+/// A function that checks whether a directory's disk has space for the given number of bytes.
 pub type SpaceCheck = fn(&Path, u64) -> Result<(), String>;
 
-/// The files of all containers.
+/// The object files of all containers on this node.
 pub struct Files {
     root: PathBuf,
-    room_for: SpaceCheck,
-    held: Mutex<BTreeMap<Place, Held>>,
-    /// Whether a container took more than it may hold since this was looked at last.
-    pub(crate) is_crowded: AtomicBool,
+    check_space: SpaceCheck,
+    containers: Mutex<BTreeMap<Place, ContainerFiles>>,
+    /// Set when a container's disk usage exceeds its size limit. Cleared when the sweeper reads it.
+    pub(crate) is_over_limit: AtomicBool,
 }
 
 impl Files {
-    /// Looks what is there. What was not complete is removed.
-    pub fn open(root: PathBuf, room_for: SpaceCheck) -> Arc<Self> {
-        let held = Mutex::new(found(&root).unwrap_or_else(|error| {
-            // What is missing is copied again.
+    /// Scans `root` for stored objects, and removes incomplete uploads.
+    pub fn open(root: PathBuf, check_space: SpaceCheck) -> Arc<Self> {
+        let held = Mutex::new(scan_root(&root).unwrap_or_else(|error| {
+            // Missing objects are copied again from other nodes.
             tracing::warn!("the objects in {} cannot be read: {error}", root.display());
             BTreeMap::new()
         }));
-        Arc::new(Self { root, room_for, held, is_crowded: AtomicBool::new(false) })
+        Arc::new(Self { root, check_space, containers: held, is_over_limit: AtomicBool::new(false) })
     }
 
-    fn held(&self) -> MutexGuard<'_, BTreeMap<Place, Held>> {
-        self.held.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock_containers(&self) -> MutexGuard<'_, BTreeMap<Place, ContainerFiles>> {
+        self.containers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The containers of which anything is here.
+    /// Returns the containers that have data on this node.
     pub fn places(&self) -> Vec<Place> {
-        self.held().keys().cloned().collect()
+        self.lock_containers().keys().cloned().collect()
     }
 
-    /// All uploads of a container that are here.
+    /// Returns the IDs of a container's uploads that are stored on this node.
     pub fn uploads(&self, place: &Place) -> Vec<UploadId> {
-        self.held().get(place).map(|held| held.uploads.keys().copied().collect()).unwrap_or_default()
+        self.lock_containers()
+            .get(place)
+            .map(|held| held.uploads.keys().copied().collect())
+            .unwrap_or_default()
     }
 
-    /// Whether an upload is here, completely.
+    /// Returns whether this node has a complete copy of an upload.
     pub fn has(&self, place: &Place, upload: UploadId) -> bool {
-        self.held().get(place).is_some_and(|held| held.uploads.contains_key(&upload))
+        self.lock_containers().get(place).is_some_and(|held| held.uploads.contains_key(&upload))
     }
 
-    /// Whether an upload is here. If so, a sweep that has already started does not remove it.
+    /// Returns whether this node has an upload. If so, protects it from removal by any sweep that has already
+    /// started.
     pub(crate) fn claim(&self, place: &Place, upload: UploadId) -> bool {
-        let mut held = self.held();
+        let mut held = self.lock_containers();
         let upload = held.get_mut(place).and_then(|held| held.uploads.get_mut(&upload));
-        upload.map(|upload| upload.claimed = Some(Instant::now())).is_some()
+        upload.map(|upload| upload.claimed_at = Some(Instant::now())).is_some()
     }
 
-    /// For how long this node has known that nobody will ask for an upload any more.
+    /// Marks an upload as unreferenced by the index, and returns the time since it was first marked.
     pub fn unnamed_for(&self, place: &Place, upload: UploadId) -> Duration {
-        let mut held = self.held();
+        let mut held = self.lock_containers();
         let upload = held.get_mut(place).and_then(|held| held.uploads.get_mut(&upload));
-        upload.map_or(Duration::ZERO, |upload| upload.unnamed.get_or_insert_with(Instant::now).elapsed())
+        upload.map_or(Duration::ZERO, |upload| {
+            upload.unreferenced_since.get_or_insert_with(Instant::now).elapsed()
+        })
     }
 
-    fn folder(&self, place: &Place) -> PathBuf {
+    fn container_dir(&self, place: &Place) -> PathBuf {
         let Place { workload, container, since } = place;
         self.root.join(workload.as_str()).join(format!("{container}@{}", since.0))
     }
 
-    /// Writes an upload for the object of this name, to a container that may hold so much; its hash. It is on the disk
-    /// then, or not here at all.
+    /// Stores an upload for the named object and returns its hash. `bytes_max` is the container's size limit.
+    ///
+    /// On success the upload is durable on disk; on failure it is not stored at all.
     pub async fn keep(
         self: &Arc<Self>,
         place: Place,
@@ -145,42 +156,42 @@ impl Files {
         chunks: Chunks,
         bytes_max: u64,
     ) -> Result<Hash, String> {
-        let mut writing = self.begin(place, object, bytes_max).await?;
-        let mut pieces = Parts::new(chunks, PIECE_BYTES);
+        let mut writer = self.create_writer(place, object, bytes_max).await?;
+        let mut parts = Parts::new(chunks, PIECE_BYTES);
         loop {
-            let piece = pieces.next().await?;
-            let is_last = piece.len() < PIECE_BYTES;
-            if !piece.is_empty() {
-                writing = writing.write(piece).await?;
+            let chunk = parts.next().await?;
+            let is_last = chunk.len() < PIECE_BYTES;
+            if !chunk.is_empty() {
+                writer = writer.write(chunk).await?;
             }
             if is_last {
-                return writing.finish().await;
+                return writer.finish().await;
             }
         }
     }
 
     /// Starts writing an upload.
-    pub(crate) async fn begin(
+    pub(crate) async fn create_writer(
         self: &Arc<Self>,
         place: Place,
         (upload, name): (UploadId, String),
         bytes_max: u64,
-    ) -> Result<Writing, String> {
+    ) -> Result<UploadWriter, String> {
         if !is_plain_name(&place.container) {
-            return Err("this is no name of a container".to_owned());
+            return Err("invalid container name".to_owned());
         }
         let files = Arc::clone(self);
-        run(move || {
-            let folder = files.folder(&place);
-            make_folder(&files.root, &folder)?;
-            let file = tempfile::Builder::new().prefix(UNFINISHED).tempfile_in(&folder)?;
-            let taken = Taken { files, place, bytes: 0 };
-            Ok(Writing { taken, upload, name, file, size: 0, hashes: Vec::new(), bytes_max })
+        run_blocking(move || {
+            let dir = files.container_dir(&place);
+            create_dir_durably(&files.root, &dir)?;
+            let file = tempfile::Builder::new().prefix(TEMP_FILE_PREFIX).tempfile_in(&dir)?;
+            let reservation = SpaceReservation { files, place, bytes: 0 };
+            Ok(UploadWriter { reservation, upload, name, file, size: 0, hashes: Vec::new(), bytes_max })
         })
         .await
     }
 
-    /// An upload that is here; none if it is not, or is damaged.
+    /// Opens an upload for reading. Returns `None` if the upload is missing or damaged.
     pub async fn read(
         self: &Arc<Self>,
         place: Place,
@@ -190,8 +201,8 @@ impl Files {
             return Ok(None);
         }
         let files = Arc::clone(self);
-        run(move || match Reading::open(&files, &place, upload) {
-            Ok(reading) => Ok(Some(Arc::new(reading))),
+        run_blocking(move || match Reading::open(&files, &place, upload) {
+            Ok(reader) => Ok(Some(Arc::new(reader))),
             Err(error) if matches!(error.kind(), NotFound | InvalidData | UnexpectedEof) => {
                 files.remove_damaged(&place, upload, &error);
                 Ok(None)
@@ -201,15 +212,18 @@ impl Files {
         .await
     }
 
-    fn remove_damaged(&self, place: &Place, upload: UploadId, why: &io::Error) {
+    fn remove_damaged(&self, place: &Place, upload: UploadId, cause: &io::Error) {
         let Place { workload, container, .. } = place;
-        tracing::warn!("an object of {workload} in {container} is damaged here ({why}), and is copied again");
-        if let Err(error) = self.remove_now(place, upload, Instant::now()) {
-            tracing::warn!("it cannot be removed: {error}");
+        tracing::warn!(
+            "the local copy of an object of {workload} in {container} is damaged ({cause}) and will be copied \
+             again"
+        );
+        if let Err(error) = self.remove_blocking(place, upload, Instant::now()) {
+            tracing::warn!("cannot remove the damaged object: {error}");
         }
     }
 
-    /// Removes an upload unless it was claimed after `since`. Open readers continue.
+    /// Removes an upload unless it was claimed after `since`. Open readers are unaffected.
     pub(crate) async fn remove_unclaimed(
         self: &Arc<Self>,
         place: Place,
@@ -217,17 +231,17 @@ impl Files {
         since: Instant,
     ) -> Result<(), String> {
         let files = Arc::clone(self);
-        run(move || files.remove_now(&place, upload, since)).await
+        run_blocking(move || files.remove_blocking(&place, upload, since)).await
     }
 
-    fn remove_now(&self, place: &Place, upload: UploadId, since: Instant) -> io::Result<()> {
-        let path = self.folder(place).join(upload.to_string());
-        // The file is unlinked under the lock, so that a new copy cannot take its place first. It is held open
-        // meanwhile, so that its blocks are freed after the lock is released.
+    fn remove_blocking(&self, place: &Place, upload: UploadId, since: Instant) -> io::Result<()> {
+        let path = self.container_dir(place).join(upload.to_string());
+        // Unlink the file under the lock, so that a new copy cannot replace it first. Hold it open meanwhile,
+        // so that its blocks are freed only after the lock is released.
         let _open = File::open(&path);
-        let mut all = self.held();
+        let mut all = self.lock_containers();
         if let Some(held) = all.get_mut(place) {
-            if held.uploads.get(&upload).is_some_and(|upload| upload.claimed > Some(since)) {
+            if held.uploads.get(&upload).is_some_and(|upload| upload.claimed_at > Some(since)) {
                 return Ok(());
             }
             held.bytes -= held.uploads.remove(&upload).map_or(0, |upload| upload.bytes);
@@ -239,53 +253,56 @@ impl Files {
         }
     }
 
-    /// Removes a container that was deleted for good.
+    /// Removes all files of a permanently deleted container.
     pub async fn remove_all(self: &Arc<Self>, place: Place) -> Result<(), String> {
         let files = Arc::clone(self);
-        run(move || {
-            files.held().remove(&place);
-            let folder = files.folder(&place);
-            let removed = fs::remove_dir_all(&folder);
-            // That of its workload goes with the last one.
-            let _ = folder.parent().map(fs::remove_dir);
+        run_blocking(move || {
+            files.lock_containers().remove(&place);
+            let dir = files.container_dir(&place);
+            let removed = fs::remove_dir_all(&dir);
+            // Remove the workload's directory too if this was its last container.
+            let _ = dir.parent().map(fs::remove_dir);
             removed.or_else(|error| if error.kind() == NotFound { Ok(()) } else { Err(error) })
         })
         .await
     }
 }
 
-async fn run<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send + 'static) -> Result<T, String> {
+async fn run_blocking<T: Send + 'static>(
+    work: impl FnOnce() -> io::Result<T> + Send + 'static,
+) -> Result<T, String> {
     spawn_blocking(work).await.map_err(|e| e.to_string())?.map_err(|e| e.to_string())
 }
 
-/// Makes a folder below another one, so that it outlives a power cut.
-fn make_folder(root: &Path, folder: &Path) -> io::Result<()> {
-    if folder.is_dir() {
+/// Creates `dir` below `root`, and syncs its ancestors so that it survives a power failure.
+fn create_dir_durably(root: &Path, dir: &Path) -> io::Result<()> {
+    if dir.is_dir() {
         return Ok(());
     }
-    fs::create_dir_all(folder)?;
-    let made = folder.ancestors().take_while(|path| path.starts_with(root)).chain(root.parent());
-    made.into_iter().try_for_each(|path| File::open(path)?.sync_all())
+    fs::create_dir_all(dir)?;
+    let ancestors = dir.ancestors().take_while(|path| path.starts_with(root)).chain(root.parent());
+    ancestors.into_iter().try_for_each(|path| File::open(path)?.sync_all())
 }
 
-fn found(root: &Path) -> io::Result<BTreeMap<Place, Held>> {
+fn scan_root(root: &Path) -> io::Result<BTreeMap<Place, ContainerFiles>> {
     let mut all = BTreeMap::new();
-    for workload in entries(root)? {
+    for workload in list_dir(root)? {
         let Ok(name) = file_name(&workload).parse::<WorkloadName>() else { continue };
-        for folder in entries(&workload)? {
-            let folder_name = file_name(&folder);
-            let Some((container, since)) = folder_name.split_once('@') else { continue };
+        for dir in list_dir(&workload)? {
+            let dir_name = file_name(&dir);
+            let Some((container, since)) = dir_name.split_once('@') else { continue };
             let Ok(since) = since.parse().map(Wall) else { continue };
             let place = Place { workload: name.clone(), container: container.to_owned(), since };
-            let held: &mut Held = all.entry(place).or_default();
-            for file in entries(&folder)? {
+            let held: &mut ContainerFiles = all.entry(place).or_default();
+            for file in list_dir(&dir)? {
                 let file_name = file_name(&file);
-                if file_name.starts_with(UNFINISHED) {
+                if file_name.starts_with(TEMP_FILE_PREFIX) {
                     fs::remove_file(&file)?;
                 } else if let Ok(upload) = file_name.parse() {
                     let bytes = file.metadata()?.len();
                     held.bytes += bytes;
-                    held.uploads.insert(upload, Upload { bytes, unnamed: None, claimed: None });
+                    held.uploads
+                        .insert(upload, UploadFile { bytes, unreferenced_since: None, claimed_at: None });
                 }
             }
         }
@@ -293,9 +310,9 @@ fn found(root: &Path) -> io::Result<BTreeMap<Place, Held>> {
     Ok(all)
 }
 
-/// What is in a folder; nothing if there is none.
-fn entries(folder: &Path) -> io::Result<Vec<PathBuf>> {
-    match fs::read_dir(folder) {
+/// Returns the paths in a directory, or an empty list if the directory does not exist.
+fn list_dir(dir: &Path) -> io::Result<Vec<PathBuf>> {
+    match fs::read_dir(dir) {
         Ok(entries) => entries.map(|entry| Ok(entry?.path())).collect(),
         Err(error) if error.kind() == NotFound => Ok(Vec::new()),
         Err(error) => Err(error),
@@ -306,27 +323,27 @@ fn file_name(path: &Path) -> String {
     path.file_name().unwrap_or_default().to_string_lossy().into_owned()
 }
 
-/// What an upload takes of the disk until it is in its place.
-struct Taken {
+/// Disk space counted for an upload while it is being written. Released when dropped.
+struct SpaceReservation {
     files: Arc<Files>,
     place: Place,
     bytes: u64,
 }
 
-impl Taken {
-    /// Takes more; what the container has then.
-    fn take(&mut self, bytes: u64) -> u64 {
+impl SpaceReservation {
+    /// Reserves more bytes, and returns the container's total disk usage.
+    fn reserve(&mut self, bytes: u64) -> u64 {
         self.bytes += bytes;
-        let mut all = self.files.held();
+        let mut all = self.files.lock_containers();
         let held = all.entry(self.place.clone()).or_default();
         held.bytes += bytes;
         held.bytes
     }
 }
 
-impl Drop for Taken {
+impl Drop for SpaceReservation {
     fn drop(&mut self) {
-        let mut all = self.files.held();
+        let mut all = self.files.lock_containers();
         if let Some(held) = all.get_mut(&self.place) {
             held.bytes = held.bytes.saturating_sub(self.bytes);
         }
@@ -334,57 +351,62 @@ impl Drop for Taken {
     }
 }
 
-/// An upload that is being written. Dropped before its end it leaves nothing.
-pub struct Writing {
-    taken: Taken,
+/// Writes an upload to disk. Leaves no file behind if dropped before it is finished.
+pub struct UploadWriter {
+    reservation: SpaceReservation,
     upload: UploadId,
     name: String,
     file: NamedTempFile,
     size: u64,
     hashes: Vec<u8>,
-    /// What the container may hold.
+    /// The container's size limit.
     bytes_max: u64,
 }
 
-impl Writing {
-    /// Writes the next piece. All but the last one have the full length.
-    pub async fn write(mut self, piece: Bytes) -> Result<Self, String> {
-        let length = piece.len() as u64;
+impl UploadWriter {
+    /// Appends a chunk. Every chunk but the last must have the full chunk size.
+    pub async fn write(mut self, chunk: Bytes) -> Result<Self, String> {
+        let length = chunk.len() as u64;
         self.size += length;
-        let (taken, files) = (self.taken.take(length), &self.taken.files);
-        if taken > self.bytes_max {
-            files.is_crowded.store(true, Relaxed);
+        let (used_bytes, files) = (self.reservation.reserve(length), &self.reservation.files);
+        if used_bytes > self.bytes_max {
+            files.is_over_limit.store(true, Relaxed);
         }
-        if taken > self.bytes_max.saturating_mul(SHARE_OF_DISK) {
-            return Err("what was replaced or deleted in the container is not cleared away yet: try again in a minute"
-                .to_owned());
+        if used_bytes > self.bytes_max.saturating_mul(DISK_USAGE_FACTOR) {
+            return Err(
+                "the container's replaced or deleted objects have not been cleaned up yet: try again in a \
+                 minute"
+                    .to_owned(),
+            );
         }
-        (files.room_for)(&files.root, length)?;
-        run(move || {
-            self.file.write_all(&piece)?;
-            self.hashes.extend(Hash::of(&piece).0);
+        (files.check_space)(&files.root, length)?;
+        run_blocking(move || {
+            self.file.write_all(&chunk)?;
+            self.hashes.extend(Hash::of(&chunk).0);
             Ok(self)
         })
         .await
     }
 
-    /// All is written: puts it in its place, and tells its hash.
+    /// Syncs the file, renames it to its final path, and returns the upload's hash.
     pub async fn finish(self) -> Result<Hash, String> {
-        run(move || {
-            let Self { taken, upload, name, mut file, size, hashes, .. } = self;
-            let (files, place) = (&taken.files, &taken.place);
-            let about = wire::encode(&About { name, size });
-            let length = u32::try_from(about.len()).map_err(io::Error::other)?;
-            file.write_all(&[&hashes[..], &about, &length.to_be_bytes()].concat())?;
+        run_blocking(move || {
+            let Self { reservation, upload, name, mut file, size, hashes, .. } = self;
+            let (files, place) = (&reservation.files, &reservation.place);
+            let trailer = wire::encode(&Trailer { name, size });
+            let length = u32::try_from(trailer.len()).map_err(io::Error::other)?;
+            file.write_all(&[&hashes[..], &trailer, &length.to_be_bytes()].concat())?;
             file.as_file().sync_all()?;
-            let folder = files.folder(place);
+            let dir = files.container_dir(place);
             let bytes = file.as_file().metadata()?.len();
-            file.persist(folder.join(upload.to_string()))?;
-            File::open(&folder)?.sync_all()?;
-            let mut all = files.held();
+            file.persist(dir.join(upload.to_string()))?;
+            File::open(&dir)?.sync_all()?;
+            let mut all = files.lock_containers();
             let held = all.entry(place.clone()).or_default();
-            let before =
-                held.uploads.insert(upload, Upload { bytes, unnamed: None, claimed: Some(Instant::now()) });
+            let before = held.uploads.insert(
+                upload,
+                UploadFile { bytes, unreferenced_since: None, claimed_at: Some(Instant::now()) },
+            );
             held.bytes = held.bytes + bytes - before.map_or(0, |upload| upload.bytes);
             drop(all);
             Ok(Hash::of(&hashes))
@@ -393,7 +415,7 @@ impl Writing {
     }
 }
 
-/// An upload that is being read.
+/// A reader for an upload that is stored on this node.
 pub struct Reading {
     files: Arc<Files>,
     place: Place,
@@ -402,73 +424,76 @@ pub struct Reading {
     size: u64,
     /// The name of the object.
     pub name: String,
-    /// The hashes of its pieces, one behind the other.
+    /// The concatenated hashes of the object's chunks.
     pub hashes: Bytes,
 }
 
 impl Reading {
     fn open(files: &Arc<Files>, place: &Place, upload: UploadId) -> io::Result<Self> {
         let invalid = || io::Error::from(InvalidData);
-        let file = File::open(files.folder(place).join(upload.to_string()))?;
+        let file = File::open(files.container_dir(place).join(upload.to_string()))?;
         let length = file.metadata()?.len();
-        let mut about_length = [0; 4];
+        let mut trailer_length = [0; 4];
         let end = length.checked_sub(4).ok_or_else(invalid)?;
-        file.read_exact_at(&mut about_length, end)?;
-        let about_length = u32::from_be_bytes(about_length) as usize;
-        let begin = end.checked_sub(about_length as u64).filter(|_| about_length <= ABOUT_BYTES_MAX);
-        let (begin, mut about) = (begin.ok_or_else(invalid)?, vec![0; about_length]);
-        file.read_exact_at(&mut about, begin)?;
-        let about: About = wire::decode_open("an object", &about, ABOUT_BYTES_MAX).map_err(|_| invalid())?;
+        file.read_exact_at(&mut trailer_length, end)?;
+        let trailer_length = u32::from_be_bytes(trailer_length) as usize;
+        let trailer_start =
+            end.checked_sub(trailer_length as u64).filter(|_| trailer_length <= TRAILER_BYTES_MAX);
+        let (trailer_start, mut trailer) = (trailer_start.ok_or_else(invalid)?, vec![0; trailer_length]);
+        file.read_exact_at(&mut trailer, trailer_start)?;
+        let trailer: Trailer =
+            wire::decode_open("an object", &trailer, TRAILER_BYTES_MAX).map_err(|_| invalid())?;
         let hashes_length =
-            begin.checked_sub(about.size).filter(|length| *length == hashes_bytes(about.size));
+            trailer_start.checked_sub(trailer.size).filter(|length| *length == hashes_bytes(trailer.size));
         let hashes_length = hashes_length.and_then(|length| usize::try_from(length).ok());
         let mut hashes = vec![0; hashes_length.ok_or_else(invalid)?];
-        file.read_exact_at(&mut hashes, about.size)?;
+        file.read_exact_at(&mut hashes, trailer.size)?;
         let (files, place) = (Arc::clone(files), place.clone());
-        Ok(Self { files, place, upload, file, size: about.size, name: about.name, hashes: hashes.into() })
+        Ok(Self { files, place, upload, file, size: trailer.size, name: trailer.name, hashes: hashes.into() })
     }
 
-    /// The hash that identifies its contents.
+    /// Returns the hash that identifies the upload's contents.
     pub fn hash(&self) -> Hash {
         Hash::of(&self.hashes)
     }
 
-    /// How many pieces it has.
+    /// Returns the number of chunks.
     pub fn pieces(&self) -> u64 {
         self.size.div_ceil(PIECE_BYTES as u64)
     }
 
-    /// One piece, as it was written. If it is not, this node has the upload no more.
-    pub async fn piece(self: &Arc<Self>, number: u64) -> Result<Bytes, String> {
-        let reading = Arc::clone(self);
-        run(move || {
-            let Self { files, place, upload, file, size, hashes, .. } = &*reading;
-            let mut piece = vec![0; piece_length(*size, number)];
-            let read = file.read_exact_at(&mut piece, number.saturating_mul(PIECE_BYTES as u64));
-            let is_sound = || is_piece(hashes, number, &piece);
-            let damage = || io::Error::new(InvalidData, "other bytes than were written");
-            let read = read.and_then(|()| if is_sound() { Ok(()) } else { Err(damage()) });
+    /// Reads and verifies one chunk. If the chunk is unreadable or corrupt, removes the upload from this node
+    /// and returns an error.
+    pub async fn piece(self: &Arc<Self>, chunk_index: u64) -> Result<Bytes, String> {
+        let reader = Arc::clone(self);
+        run_blocking(move || {
+            let Self { files, place, upload, file, size, hashes, .. } = &*reader;
+            let mut chunk = vec![0; chunk_length(*size, chunk_index)];
+            let read = file.read_exact_at(&mut chunk, chunk_index.saturating_mul(PIECE_BYTES as u64));
+            let is_valid = || chunk_matches_hash(hashes, chunk_index, &chunk);
+            let damage = || io::Error::new(InvalidData, "chunk hash mismatch");
+            let read = read.and_then(|()| if is_valid() { Ok(()) } else { Err(damage()) });
             read.inspect_err(|error| files.remove_damaged(place, *upload, error))?;
-            Ok(piece.into())
+            Ok(chunk.into())
         })
         .await
     }
 }
 
-/// How long the hashes are of an object of this length.
+/// Returns the total length of the chunk hashes for an object of `size` bytes.
 pub const fn hashes_bytes(size: u64) -> u64 {
     size.div_ceil(PIECE_BYTES as u64) * size_of::<Hash>() as u64
 }
 
-/// How long a piece is of an object of this length.
-pub fn piece_length(size: u64, number: u64) -> usize {
-    let left = size.saturating_sub(number.saturating_mul(PIECE_BYTES as u64));
-    usize::try_from(left).unwrap_or(PIECE_BYTES).min(PIECE_BYTES)
+/// Returns the length of one chunk of an object of `size` bytes.
+pub fn chunk_length(size: u64, chunk_index: u64) -> usize {
+    let remaining = size.saturating_sub(chunk_index.saturating_mul(PIECE_BYTES as u64));
+    usize::try_from(remaining).unwrap_or(PIECE_BYTES).min(PIECE_BYTES)
 }
 
-/// Whether these bytes are a piece of the object with these hashes.
-pub fn is_piece(hashes: &[u8], number: u64, piece: &[u8]) -> bool {
-    let place = usize::try_from(number).ok();
-    let hash = place.and_then(|number| hashes.chunks_exact(size_of::<Hash>()).nth(number));
-    hash == Some(Hash::of(piece).as_bytes())
+/// Returns whether `chunk` matches the hash at `chunk_index` in `hashes`.
+pub fn chunk_matches_hash(hashes: &[u8], chunk_index: u64, chunk: &[u8]) -> bool {
+    let index = usize::try_from(chunk_index).ok();
+    let hash = index.and_then(|chunk_index| hashes.chunks_exact(size_of::<Hash>()).nth(chunk_index));
+    hash == Some(Hash::of(chunk).as_bytes())
 }

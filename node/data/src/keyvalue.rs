@@ -1,4 +1,4 @@
-//! A key-value store that voters of the mesh hold.
+//! Client for a key-value store that is replicated on voters in the mesh.
 
 use crate::driver::{Driver, Operation};
 use futures::FutureExt;
@@ -10,7 +10,7 @@ use orbweave_wasm::{KeyPage, Later, Store};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-/// One store. Clones share their state.
+/// A handle to one `mesh` key-value store. Clones share their state.
 #[derive(Clone)]
 pub struct SharedStore(Arc<Inner>);
 
@@ -22,110 +22,113 @@ struct Inner {
 }
 
 impl SharedStore {
-    /// A workload's store of this name.
+    /// Creates a handle to the store named `store` of a workload.
     pub fn new(driver: &Driver, workload: WorkloadName, store: String) -> Self {
         Self(Arc::new(Inner { driver: driver.clone(), workload, store, cursors: Mutex::default() }))
     }
 
-    pub(crate) async fn operate(
+    pub(crate) async fn execute(
         &self,
         operation: StoreOperation,
         holders: Option<Vec<NodeId>>,
-        within: Duration,
+        timeout: Duration,
     ) -> Result<StoreOutcome, StoreError> {
         let Inner { driver, workload, store, .. } = &*self.0;
-        let request = StoreRequest { workload: workload.clone(), store: store.clone(), operation, within };
-        driver.host().operate(Operation { request, holders }).await
+        let request =
+            StoreRequest { workload: workload.clone(), store: store.clone(), operation, within: timeout };
+        driver.host().execute(Operation { request, holders }).await
     }
 
-    /// The values of some keys, in the same order.
-    pub async fn values(
+    /// Returns the values of `keys`, in the same order.
+    pub async fn get_values(
         &self,
         keys: Vec<String>,
-        within: Duration,
+        timeout: Duration,
     ) -> Result<Vec<Option<Vec<u8>>>, StoreError> {
-        match self.operate(StoreOperation::Get(keys), None, within).await? {
+        match self.execute(StoreOperation::Get(keys), None, timeout).await? {
             StoreOutcome::Values(values) => Ok(values),
-            _ => Err(mismatch()),
+            _ => Err(unexpected_outcome()),
         }
     }
 
-    /// Sets or deletes some keys, each independently.
+    /// Sets or deletes keys. Each change is applied independently.
     pub async fn write(
         &self,
         changes: Vec<(String, Option<Vec<u8>>)>,
-        within: Duration,
+        timeout: Duration,
     ) -> Result<(), StoreError> {
-        done(self.operate(StoreOperation::Set(changes), None, within).await?)
+        expect_done(self.execute(StoreOperation::Set(changes), None, timeout).await?)
     }
 
-    /// A page of the keys after `after`, in order, and the cursor of the next page if there is one.
+    /// Returns a sorted page of the keys after `after`, and the cursor of the next page if there is one.
     pub async fn list(
         &self,
         after: Option<String>,
-        within: Duration,
+        timeout: Duration,
     ) -> Result<(Vec<String>, Option<String>), StoreError> {
-        match self.operate(StoreOperation::Keys(after.clone()), None, within).await? {
+        match self.execute(StoreOperation::Keys(after.clone()), None, timeout).await? {
             StoreOutcome::Keys(mut keys, next) => {
                 // The core treats an empty cursor as the start, and lists the empty key again.
                 keys.retain(|key| Some(key) != after.as_ref());
                 Ok((keys, next))
             }
-            _ => Err(mismatch()),
+            _ => Err(unexpected_outcome()),
         }
     }
 }
 
-pub(crate) fn done(outcome: StoreOutcome) -> Result<(), StoreError> {
-    if outcome == StoreOutcome::Done { Ok(()) } else { Err(mismatch()) }
+pub(crate) fn expect_done(outcome: StoreOutcome) -> Result<(), StoreError> {
+    if outcome == StoreOutcome::Done { Ok(()) } else { Err(unexpected_outcome()) }
 }
 
-pub(crate) fn mismatch() -> StoreError {
+pub(crate) fn unexpected_outcome() -> StoreError {
     StoreError::Indeterminate("the response does not match the operation".to_owned())
 }
 
-/// Guests get errors as text.
-pub(crate) fn for_guest<T>(work: impl Future<Output = Result<T, StoreError>> + Send + 'static) -> Later<T> {
+/// Boxes a future and converts its error to the string that guests receive.
+pub(crate) fn into_guest_future<T>(
+    work: impl Future<Output = Result<T, StoreError>> + Send + 'static,
+) -> Later<T> {
     work.map(|result| result.map_err(|error| error.to_string())).boxed()
 }
 
 impl Store for SharedStore {
-    fn get(&self, keys: Vec<String>, within: Duration) -> Later<Vec<Option<Vec<u8>>>> {
+    fn get(&self, keys: Vec<String>, timeout: Duration) -> Later<Vec<Option<Vec<u8>>>> {
         let store = self.clone();
-        for_guest(async move { store.values(keys, within).await })
+        into_guest_future(async move { store.get_values(keys, timeout).await })
     }
 
-    fn set(&self, changes: Vec<(String, Option<Vec<u8>>)>, within: Duration) -> Later<()> {
+    fn set(&self, changes: Vec<(String, Option<Vec<u8>>)>, timeout: Duration) -> Later<()> {
         let store = self.clone();
-        for_guest(async move { store.write(changes, within).await })
+        into_guest_future(async move { store.write(changes, timeout).await })
     }
 
-    fn add(&self, key: String, delta: i64, within: Duration) -> Later<i64> {
+    fn add(&self, key: String, delta: i64, timeout: Duration) -> Later<i64> {
         let store = self.clone();
-        for_guest(async move {
-            match store.operate(StoreOperation::Add(key, delta), None, within).await? {
+        into_guest_future(async move {
+            match store.execute(StoreOperation::Add(key, delta), None, timeout).await? {
                 StoreOutcome::Number(number) => Ok(number),
-                _ => Err(mismatch()),
+                _ => Err(unexpected_outcome()),
             }
         })
     }
 
-    fn swap(&self, key: String, was: Option<Vec<u8>>, value: Vec<u8>, within: Duration) -> Later<bool> {
+    fn swap(&self, key: String, expected: Option<Vec<u8>>, value: Vec<u8>, timeout: Duration) -> Later<bool> {
         let store = self.clone();
-        for_guest(async move {
-            match store.operate(StoreOperation::Swap(key, was, value), None, within).await? {
+        into_guest_future(async move {
+            match store.execute(StoreOperation::Swap(key, expected, value), None, timeout).await? {
                 StoreOutcome::Swapped(is_swapped) => Ok(is_swapped),
-                _ => Err(mismatch()),
+                _ => Err(unexpected_outcome()),
             }
         })
     }
 
-    fn keys(&self, from: Option<u64>, within: Duration) -> Later<KeyPage> {
+    fn keys(&self, from: Option<u64>, timeout: Duration) -> Later<KeyPage> {
         let store = self.clone();
-        for_guest(async move {
+        into_guest_future(async move {
             let cursors = || store.0.cursors.lock().unwrap_or_else(PoisonError::into_inner);
             let after = from.map(|page| cursors().get(page)).transpose().map_err(StoreError::Refused)?;
-            let (keys, next) = store.list(after, within).await?;
+            let (keys, next) = store.list(after, timeout).await?;
             Ok((keys, next.map(|last| cursors().keep(last))))
         })
     }

@@ -1,5 +1,5 @@
-//! The drivers of the mesh's key-value stores and object containers. `orbweave-core` makes the decisions; this
-//! crate does the I/O, and reaches the node through [`Host`]. Only Orbweave's own crates use it.
+//! Drivers for the mesh's key-value stores and object containers. `orbweave-core` makes the decisions; this
+//! crate performs the I/O and accesses the node through [`Host`]. Internal to Orbweave.
 #![doc(hidden)]
 
 pub mod archive;

@@ -1,4 +1,4 @@
-//! Batches of keys and values, as the admin API transfers them.
+//! Pages of keys and values, as transferred by the admin API.
 
 use crate::SharedStore;
 use futures::future;
@@ -8,18 +8,18 @@ use orbweave_core::durability::StoreError;
 use orbweave_core::register::{ANSWER_BYTES_MAX, VALUE_BYTES_MAX};
 use std::time::Duration;
 
-/// A page ends once its values have this many bytes.
+/// A page ends once its values total this many bytes.
 const PAGE_BYTES: usize = 4 << 20;
-/// Keys of one read. Even the largest values stay below the limit of a response.
-const READ_KEYS: usize = ANSWER_BYTES_MAX / VALUE_BYTES_MAX / 2;
-/// The number of keys that are read concurrently follows the size of their values. The core repeats requests
-/// that are not answered promptly, so many bytes in flight would congest a slow link.
+/// Maximum number of keys per read. Keeps a response below its size limit even with the largest values.
+const KEYS_PER_READ_MAX: usize = ANSWER_BYTES_MAX / VALUE_BYTES_MAX / 2;
+/// Target for the bytes in flight, from which the number of keys read concurrently is derived. The core
+/// retries requests that get no prompt response, so more data in flight would congest a slow link.
 const WINDOW_BYTES: usize = 1 << 20;
 const WINDOW_KEYS_MIN: usize = 2;
 const WINDOW_KEYS_MAX: usize = 128;
 const WINDOW_GROWTH_MAX: usize = 4;
 
-/// Keys with their values. Its encoding is CBOR.
+/// A page of keys and their values, encoded as CBOR.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Encode, Decode)]
 #[cbor(map)]
 pub struct Page {
@@ -36,33 +36,33 @@ impl Page {
         self.entries.push((key, value.into()));
     }
 
-    /// The entries, in order.
+    /// Returns the entries in order.
     pub fn into_entries(self) -> impl Iterator<Item = (String, Vec<u8>)> {
         self.entries.into_iter().map(|(key, value)| (key, value.into()))
     }
 
-    /// Encodes it.
+    /// Encodes the page as CBOR.
     pub fn to_bytes(&self) -> Vec<u8> {
         orbweave_model::wire::encode(self)
     }
 
-    /// Decodes it.
+    /// Decodes a page from CBOR.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, minicbor::decode::Error> {
         minicbor::decode(bytes)
     }
 }
 
 impl SharedStore {
-    /// Reads the entries after `after`. `within` is the timeout of each operation.
-    pub async fn page(&self, after: Option<String>, within: Duration) -> Result<Page, StoreError> {
-        let (keys, next) = self.list(after, within).await?;
+    /// Reads a page of the entries after `after`. `timeout` applies to each store operation.
+    pub async fn read_page(&self, after: Option<String>, timeout: Duration) -> Result<Page, StoreError> {
+        let (keys, next) = self.list(after, timeout).await?;
         let mut page = Page { entries: Vec::new(), next };
         let (mut rest, mut window, mut total) = (&keys[..], WINDOW_KEYS_MIN, 0);
         while !rest.is_empty() {
             let batch;
             (batch, rest) = rest.split_at(rest.len().min(window));
-            let reading = batch.chunks(READ_KEYS).map(|keys| self.values(keys.to_vec(), within));
-            let values = future::try_join_all(reading).await?.into_iter().flatten();
+            let reads = batch.chunks(KEYS_PER_READ_MAX).map(|keys| self.get_values(keys.to_vec(), timeout));
+            let values = future::try_join_all(reads).await?.into_iter().flatten();
             let mut bytes = 0;
             // A key without a value was deleted or has expired since it was listed.
             for (key, value) in batch.iter().zip(values).filter_map(|(key, value)| Some((key, value?))) {

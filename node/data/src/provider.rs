@@ -25,7 +25,10 @@ impl MeshStores for Driver {
 pub struct SwapPeers(pub Arc<dyn Host>);
 
 impl SwapPeers {
-    fn ask<T: Send + 'static>(&self, question: impl FnOnce(&Node) -> Option<T> + Send + 'static) -> Later<T> {
+    fn query<T: Send + 'static>(
+        &self,
+        question: impl FnOnce(&Node) -> Option<T> + Send + 'static,
+    ) -> Later<T> {
         let host = Arc::clone(&self.0);
         async move {
             let (answer, answered) = oneshot::channel();
@@ -39,7 +42,7 @@ impl SwapPeers {
 impl Peers for SwapPeers {
     fn me(&self) -> Later<Member> {
         let host = Arc::clone(&self.0);
-        self.ask(move |node| {
+        self.query(move |node| {
             let (life, name) = (host.incarnation().ok()?, node.name(node.id()));
             Some(Member { node: node.id(), life, name, zone: node.zone().to_owned(), is_ready: false })
         })
@@ -47,6 +50,6 @@ impl Peers for SwapPeers {
 
     fn writers(&self, workload: &str) -> Later<Writers> {
         let workload = workload.parse().ok();
-        self.ask(move |node| Some(node.writers(&workload?)))
+        self.query(move |node| Some(node.writers(&workload?)))
     }
 }

@@ -1,14 +1,14 @@
-//! Attempts to deploy what must not run: a component that was altered after it was
-//! signed, and one that nobody signed.
+//! Attempts to deploy two forgeries that must not run: a component that was altered after signing, and an
+//! unsigned one.
 //!
-//! The operator's key is the real one: what refuses is not the right to deploy but each
-//! node's own check of what would run. The forgeries go past the command line, straight to
-//! each node, as an attacker's would.
+//! The attempts use the real operator key, so they test each node's own verification of releases, not the
+//! permission to deploy. The forgeries bypass the command line and go directly to each node, as an attacker's
+//! would.
 
 use super::assets::{COMPONENT, VERSION};
 use super::error::DemoError;
 use super::fleet::{Fleet, NodeProcess};
-use super::show::{Show, now_ms};
+use super::timeline::{Timeline, now_ms};
 use bytes::Bytes;
 use orbweave_api::ClientError;
 use orbweave_api::types::{BlobResponse, InstanceView, Status};
@@ -21,78 +21,85 @@ use sha2::{Digest, Sha256};
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// What the nodes refused.
+/// The results of submitting the forgeries to the nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Refusals {
-    /// How many forgeries nodes were offered.
+pub struct ForgeryResults {
+    /// Number of forgeries submitted, summed over all nodes.
     pub offered: u64,
-    /// How many were refused for the right reason.
+    /// Number of forgeries rejected for the expected reason.
     pub refused: u64,
-    /// How many a node sees placed all the same.
+    /// Number of times that a node listed a replica of a forgery anyway.
     pub placed: u64,
-    /// Whether every node refused the altered component.
-    pub tampered: bool,
-    /// Whether every node refused the unsigned one.
-    pub unsigned: bool,
+    /// Whether every node rejected the altered component.
+    pub tampered_rejected: bool,
+    /// Whether every node rejected the unsigned component.
+    pub unsigned_rejected: bool,
 }
 
-/// How long nothing of what was refused may show up anywhere.
-const QUIET: Duration = Duration::from_secs(1);
+/// Time to wait before checking that no forgery was placed.
+const PLACEMENT_CHECK_DELAY: Duration = Duration::from_secs(1);
 
-/// Tries both at every healthy node, and looks on each that nothing of it is there. `show` is told what each says.
-pub async fn attack(fleet: &Fleet, show: Option<&Show>) -> Result<Refusals, DemoError> {
-    let Some(founder) = fleet.nodes.first() else { return Ok(Refusals::default()) };
+/// Submits both forgeries to every healthy node, then checks that no node lists a replica of either. Prints
+/// each node's response to `timeline`, if given.
+pub async fn submit_forgeries(
+    fleet: &Fleet,
+    timeline: Option<&Timeline>,
+) -> Result<ForgeryResults, DemoError> {
+    let Some(founder) = fleet.nodes.first() else { return Ok(ForgeryResults::default()) };
     let publisher = founder.dir.read_key(KeyFile::Publisher)?;
     let operator = founder.dir.read_key(KeyFile::Operator)?;
-    let altered = altered();
-    // One bit of the component is another, the release was patched to name its new
-    // hashes, and the signature is the one over the old.
-    let honest = statement(COMPONENT, "tampered", &publisher).sign(&publisher);
-    let forged = patched(&honest, COMPONENT, &altered);
-    let unsigned = statement(COMPONENT, "unsigned", &publisher).unsigned();
-    let tell = |text: String| show.into_iter().for_each(|show| show.line(&text));
+    let altered = altered_component();
+    // One bit of the component is flipped, and the release is patched with the new hashes, but keeps its old
+    // signature.
+    let genuine = release_statement(COMPONENT, "tampered", &publisher).sign(&publisher);
+    let forged = patch_hashes(&genuine, COMPONENT, &altered);
+    let unsigned = release_statement(COMPONENT, "unsigned", &publisher).unsigned();
+    let report = |text: String| timeline.into_iter().for_each(|timeline| timeline.print_line(&text));
 
-    let mut refusals = Refusals { tampered: true, unsigned: true, ..Refusals::default() };
+    let mut refusals =
+        ForgeryResults { tampered_rejected: true, unsigned_rejected: true, ..ForgeryResults::default() };
     let forgeries = [("tampered", forged, "wrongly signed"), ("unsigned", unsigned, "unsigned")];
     for (_, node) in fleet.healthy() {
         upload(node, &altered).await?;
         for (name, release, reason) in &forgeries {
-            let said = submit(node, &operator, name, release.clone()).await?;
-            let is_refused = said.as_ref().is_some_and(|said| said.contains(reason));
-            tell(match said {
-                Some(said) => format!("{} refuses the {name} component: {}", node.name, first_line(&said)),
-                None => format!("{} TOOK the {name} component", node.name),
+            let rejection = submit(node, &operator, name, release.clone()).await?;
+            let is_refused = rejection.as_ref().is_some_and(|rejection| rejection.contains(reason));
+            report(match rejection {
+                Some(rejection) => {
+                    format!("{} rejected the {name} component: {}", node.name, first_line(&rejection))
+                }
+                None => format!("{} ACCEPTED the {name} component", node.name),
             });
             refusals.offered += 1;
-            refusals.count(name, is_refused);
+            refusals.record(name, is_refused);
         }
     }
 
-    sleep(QUIET).await;
+    sleep(PLACEMENT_CHECK_DELAY).await;
     for (_, node) in fleet.healthy() {
         let instances: Vec<InstanceView> =
             node.client.get("/v1/instances").await.map_err(DemoError::api(node.name))?;
         for (name, ..) in &forgeries {
             if instances.iter().any(|i| i.workload.as_str() == *name) {
-                tell(format!("yet {} sees the {name} component placed", node.name));
+                report(format!("{} lists a replica of the {name} component anyway", node.name));
                 refusals.placed += 1;
-                refusals.count(name, false);
+                refusals.record(name, false);
             }
         }
     }
     Ok(refusals)
 }
 
-impl Refusals {
-    fn count(&mut self, name: &str, is_refused: bool) {
+impl ForgeryResults {
+    fn record(&mut self, name: &str, is_refused: bool) {
         self.refused += u64::from(is_refused);
-        let all = if name == "tampered" { &mut self.tampered } else { &mut self.unsigned };
+        let all = if name == "tampered" { &mut self.tampered_rejected } else { &mut self.unsigned_rejected };
         *all &= is_refused;
     }
 }
 
-/// The component with one bit of its middle byte flipped.
-fn altered() -> Vec<u8> {
+/// Returns the component with one bit of its middle byte flipped.
+fn altered_component() -> Vec<u8> {
     let mut bytes = COMPONENT.to_vec();
     let middle = bytes.len() / 2;
     if let Some(byte) = bytes.get_mut(middle) {
@@ -105,7 +112,7 @@ fn sha256(bytes: &[u8]) -> [u8; 32] {
     Sha256::digest(bytes).into()
 }
 
-fn statement(component: &[u8], name: &str, publisher: &SecretKey) -> ReleaseStatement {
+fn release_statement(component: &[u8], name: &str, publisher: &SecretKey) -> ReleaseStatement {
     let now = Wall(now_ms());
     ReleaseStatement {
         name: name.to_owned(),
@@ -123,13 +130,13 @@ fn statement(component: &[u8], name: &str, publisher: &SecretKey) -> ReleaseStat
     }
 }
 
-/// The release with the hashes of another component in the place of its own.
-fn patched(release: &[u8], from: &[u8], to: &[u8]) -> Vec<u8> {
-    let release = replaced(release, Hash::of(from).as_bytes(), Hash::of(to).as_bytes());
-    replaced(&release, &sha256(from), &sha256(to))
+/// Returns `release` with the hashes of the component `from` replaced by those of `to`.
+fn patch_hashes(release: &[u8], from: &[u8], to: &[u8]) -> Vec<u8> {
+    let release = replace_hash(release, Hash::of(from).as_bytes(), Hash::of(to).as_bytes());
+    replace_hash(&release, &sha256(from), &sha256(to))
 }
 
-fn replaced(bytes: &[u8], from: &[u8; 32], to: &[u8; 32]) -> Vec<u8> {
+fn replace_hash(bytes: &[u8], from: &[u8; 32], to: &[u8; 32]) -> Vec<u8> {
     let mut bytes = bytes.to_vec();
     if let Some(at) = bytes.windows(32).position(|window| window == from)
         && let Some(place) = bytes.get_mut(at..at + 32)
@@ -140,14 +147,14 @@ fn replaced(bytes: &[u8], from: &[u8; 32], to: &[u8; 32]) -> Vec<u8> {
 }
 
 async fn upload(node: &NodeProcess, component: &[u8]) -> Result<(), DemoError> {
-    let answer = node.client.post_bytes("/v1/blobs", Bytes::copy_from_slice(component)).await;
-    let answer = answer.map_err(DemoError::api(node.name))?;
-    let _: BlobResponse = serde_json::from_slice(&answer)
+    let response = node.client.post_bytes("/v1/blobs", Bytes::copy_from_slice(component)).await;
+    let response = response.map_err(DemoError::api(node.name))?;
+    let _: BlobResponse = serde_json::from_slice(&response)
         .map_err(|e| DemoError::api(node.name)(ClientError::Malformed(e.to_string())))?;
     Ok(())
 }
 
-/// What the node says to a workload with this release, or nothing when it takes it.
+/// Submits a workload with this release. Returns the node's error message, or `None` if the node accepts it.
 async fn submit(
     node: &NodeProcess,
     operator: &SecretKey,
@@ -177,18 +184,18 @@ mod tests {
     fn the_forged_release_names_the_altered_component_under_the_old_signature() {
         let publisher = SecretKey::from_bytes([3; 32]);
         let (honest_component, other) = (&b"honest"[..], &b"other!"[..]);
-        let honest = statement(honest_component, "tampered", &publisher).sign(&publisher);
-        let forged = patched(&honest, honest_component, other);
-        assert_eq!(forged.len(), honest.len());
+        let genuine = release_statement(honest_component, "tampered", &publisher).sign(&publisher);
+        let forged = patch_hashes(&genuine, honest_component, other);
+        assert_eq!(forged.len(), genuine.len());
         assert!(forged.windows(32).any(|w| w == Hash::of(other).as_bytes()));
         assert!(forged.windows(32).any(|w| w == sha256(other)));
         assert!(!forged.windows(32).any(|w| w == Hash::of(honest_component).as_bytes()));
-        assert_eq!(forged[forged.len() - 64..], honest[honest.len() - 64..], "the signature stays");
+        assert_eq!(forged[forged.len() - 64..], genuine[genuine.len() - 64..], "the signature stays");
     }
 
     #[test]
-    fn one_bit_of_the_component_is_another() {
-        let altered = altered();
+    fn the_altered_component_differs_in_one_bit() {
+        let altered = altered_component();
         let differ: u32 = altered.iter().zip(COMPONENT).map(|(a, b)| (a ^ b).count_ones()).sum();
         assert_eq!((altered.len(), differ), (COMPONENT.len(), 1));
     }

@@ -1,4 +1,4 @@
-//! Why the demo could not be played, or did not go as it must.
+//! Errors of the demo.
 
 use orbweave_api::ClientError;
 use orbweave_dir::StateDirError;
@@ -6,78 +6,78 @@ use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// Why the demo could not be played, or did not go as it must.
+/// An error that stopped the demo, or a check that failed at its end.
 #[derive(Debug, thiserror::Error)]
 pub enum DemoError {
-    /// The operating system refused.
+    /// An I/O operation failed.
     #[error("the demo cannot {what}: {source}")]
     Io {
-        /// What was tried.
+        /// The operation that was attempted.
         what: String,
-        /// What the operating system says.
+        /// The operating system's error.
         source: io::Error,
     },
-    /// No free ports.
+    /// No range of this many consecutive ports is free.
     #[error("there is no free range of {0} ports on loopback for the demo")]
     Ports(u16),
-    /// A command of its own failed.
+    /// An `orbweave` command that the demo ran failed.
     #[error("`orbweave {command}` failed: {said}")]
     Command {
-        /// The command.
+        /// The command's arguments.
         command: String,
-        /// What it said.
+        /// The command's output, or the reason why it could not run.
         said: String,
     },
-    /// A node ended by itself.
-    #[error("node {name} ended by itself ({status}); the end of {}:\n{tail}", log.display())]
+    /// A node process exited unexpectedly.
+    #[error("node {name} exited unexpectedly ({status}); last lines of {}:\n{tail}", log.display())]
     NodeEnded {
-        /// The node.
+        /// The node's name.
         name: String,
-        /// How.
+        /// The exit status.
         status: String,
-        /// What it wrote.
+        /// The path of the node's log.
         log: PathBuf,
-        /// The end of that.
+        /// The last lines of the log.
         tail: String,
     },
-    /// Something did not come about in time.
-    #[error("{what} did not come about within {within:?}")]
+    /// Waiting for a condition timed out.
+    #[error("timed out after {within:?} waiting for {what}")]
     TooLate {
-        /// What.
+        /// The condition that was awaited.
         what: String,
-        /// The ceiling.
+        /// The timeout.
         within: Duration,
     },
-    /// A node's admin API failed.
+    /// A request to a node's admin API failed.
     #[error("node {name}: {source}")]
     Api {
-        /// The node.
+        /// The node's name.
         name: String,
-        /// What happened.
+        /// The request's error.
         source: ClientError,
     },
-    /// A state directory of the demo failed.
+    /// An operation on a node's state directory failed.
     #[error(transparent)]
     StateDir(#[from] StateDirError),
-    /// Ctrl-C, or another signal that ends it.
+    /// The demo was stopped by Ctrl-C or another termination signal.
     #[error("interrupted; the nodes were stopped")]
     Interrupted,
-    /// A file or a place that the demo was built with makes no sense.
-    #[error("the demo was built wrongly: {0}")]
+    /// Data built into the demo, such as an image or a location, is invalid.
+    #[error("the demo's built-in data is invalid: {0}")]
     Built(String),
-    /// It was played to the end, and something was not as it must be.
-    #[error("it did not hold: {}", .0.join("; "))]
+    /// The demo ran to completion, but these checks failed.
+    #[error("the demo's checks failed: {}", .0.join("; "))]
     DidNotHold(Vec<String>),
 }
 
 impl DemoError {
-    /// For `map_err`: what was tried.
+    /// Returns a closure for `map_err` that wraps an I/O error with the attempted operation `what`.
     pub fn io(what: impl Into<String>) -> impl FnOnce(io::Error) -> Self {
         let what = what.into();
         move |source| Self::Io { what, source }
     }
 
-    /// For `map_err`: which node was asked.
+    /// Returns a closure for `map_err` that wraps an admin API error with the node's name.
     pub fn api(name: &str) -> impl FnOnce(ClientError) -> Self {
         let name = name.to_owned();
         move |source| Self::Api { name, source }

@@ -1,8 +1,8 @@
-//! Real node processes on loopback, each with a state directory of its own under
-//! one temporary directory. What is started here is stopped here, whatever happens.
+//! Manages the demo's node processes. They listen on loopback, and each has its own state directory under one
+//! temporary directory. The processes are stopped on every exit path.
 
 use super::error::DemoError;
-use super::show::Show;
+use super::timeline::Timeline;
 use orbweave_api::Client;
 use orbweave_api::types::{Status, TicketRequest, TicketResponse};
 use orbweave_dir::StateDir;
@@ -17,41 +17,41 @@ use tempfile::TempDir;
 use tokio::process::{Child, Command};
 use tokio::time::{Instant, sleep, timeout};
 
-/// Ports of one node.
+/// Number of consecutive ports that a node uses.
 const PORTS_PER_NODE: u16 = 4;
-/// Where free ports are looked for: below those that the system hands out itself.
+/// Range searched for free ports. It lies below the system's ephemeral ports.
 const PORTS: std::ops::Range<u16> = 12_000..31_000;
-/// A node, a command or a mesh that takes longer is broken.
-const START_TIME_MAX: Duration = Duration::from_secs(60);
-/// Time between two questions while something is waited for.
-pub const POLL_PAUSE: Duration = Duration::from_millis(50);
-/// A node that is told to stop has this long.
-const STOP_TIME_MAX: Duration = Duration::from_secs(3);
+/// Timeout for starting a node or forming the mesh. Commands get twice this time.
+const START_TIMEOUT: Duration = Duration::from_secs(60);
+/// Interval between polls while waiting for a condition.
+pub const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// Time that nodes get to stop before they are killed.
+const STOP_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// One node process.
+/// A node process of the demo.
 pub struct NodeProcess {
-    /// What it is called.
+    /// The node's name.
     pub name: &'static str,
-    /// The label `tier`.
+    /// The value of the node's `tier` label.
     pub tier: &'static str,
-    /// The first of its ports.
+    /// The first of the node's four ports.
     pub port: u16,
-    /// Its state directory.
+    /// The node's state directory.
     pub dir: StateDir,
-    /// Its admin API.
+    /// A client for the node's admin API.
     pub client: Client,
-    /// Its id, once it answered.
+    /// The node's ID. All zeros until the node has first responded.
     pub id: NodeId,
-    /// What else it is told at its start.
+    /// Additional flags passed when the node starts.
     pub flags: Vec<String>,
     log: PathBuf,
     child: Option<Child>,
     frozen: bool,
 }
 
-/// All of them.
+/// All node processes of a demo.
 pub struct Fleet {
-    /// In order of their names.
+    /// The nodes, in the order given to `prepare`.
     pub nodes: Vec<NodeProcess>,
     executable: PathBuf,
     // Dropped after the processes were killed.
@@ -59,18 +59,18 @@ pub struct Fleet {
 }
 
 impl Fleet {
-    /// Finds the executable, a directory and ports. Nothing runs yet.
+    /// Finds the executable, creates a temporary directory and selects free ports, without starting any node.
     ///
-    /// Each node has a name and a tier.
-    pub fn prepare(cast: &[(&'static str, &'static str)]) -> Result<Self, DemoError> {
+    /// `members` lists the name and tier of each node.
+    pub fn prepare(members: &[(&'static str, &'static str)]) -> Result<Self, DemoError> {
         let executable = std::env::current_exe().map_err(DemoError::io("find its own executable"))?;
         let root = tempfile::Builder::new()
             .prefix("orbweave-demo-")
             .tempdir()
-            .map_err(DemoError::io("make a temporary directory"))?;
-        let first = free_ports(cast.len())?;
+            .map_err(DemoError::io("create a temporary directory"))?;
+        let first = find_free_ports(members.len())?;
         let mut nodes = Vec::new();
-        for (i, (name, tier)) in (0_u16..).zip(cast.iter().copied()) {
+        for (i, (name, tier)) in (0_u16..).zip(members.iter().copied()) {
             let dir = StateDir::locate(Some(root.path().join(name)))?;
             dir.socket_checked()?;
             nodes.push(NodeProcess {
@@ -89,24 +89,24 @@ impl Fleet {
         Ok(Self { nodes, executable, root: Some(root) })
     }
 
-    /// The directory that holds all.
+    /// Returns the temporary directory that contains all files of the demo.
     pub fn root(&self) -> &Path {
         self.root.as_ref().map_or(Path::new(""), |root| root.path())
     }
 
-    /// Founds the mesh on the first node, starts it, and lets the others join with a
-    /// ticket; returns when every node sees every other.
-    pub async fn start(&mut self, show: &Show) -> Result<(), DemoError> {
-        let ticket = self.found(show).await?;
-        show.line("n1 made a ticket for four uses; n2, n3, n4 and n5 join with it");
+    /// Creates the mesh on the first node, starts that node, and joins the others with a ticket. Returns once
+    /// every node sees all others as alive.
+    pub async fn start(&mut self, timeline: &Timeline) -> Result<(), DemoError> {
+        let ticket = self.create_mesh(timeline).await?;
+        timeline.print_line("n1 created a ticket with four uses; n2, n3, n4 and n5 join with it");
         for i in 1..self.nodes.len() {
             self.join(i, &ticket)?;
         }
         for i in 0..self.nodes.len() {
-            let status = self.ready(i, show).await?;
+            let status = self.wait_until_ready(i, timeline).await?;
             let Some(node) = self.nodes.get(i) else { continue };
-            show.line(&format!(
-                "{} runs: tier={}, process {}, HTTP on {}, id {}",
+            timeline.print_line(&format!(
+                "{} is running: tier={}, process {}, HTTP on {}, id {}",
                 node.name,
                 node.tier,
                 status.pid,
@@ -114,16 +114,16 @@ impl Fleet {
                 node.id.short()
             ));
         }
-        self.all_see_all().await
+        self.wait_until_connected().await
     }
 
-    /// Founds the mesh on the first node, starts it, and gives a ticket for all others.
-    pub async fn found(&mut self, show: &Show) -> Result<String, DemoError> {
+    /// Creates the mesh on the first node, starts that node, and returns a ticket for all other nodes.
+    pub async fn create_mesh(&mut self, timeline: &Timeline) -> Result<String, DemoError> {
         let founder = self.nodes.first().map(|n| n.name).unwrap_or_default();
-        self.command(0, &["init", "demo", "--name", founder]).await?;
+        self.run_command(0, &["init", "demo", "--name", founder]).await?;
         self.up(0)?;
-        self.ready(0, show).await?;
-        self.ticket().await
+        self.wait_until_ready(0, timeline).await?;
+        self.create_ticket().await
     }
 
     /// Starts a node that joins with a ticket.
@@ -132,42 +132,41 @@ impl Fleet {
         self.spawn(node, &["join".into(), ticket.into(), "--name".into(), name.into()])
     }
 
-    /// Starts a node that is a member.
+    /// Starts a node that is already a member.
     pub fn up(&mut self, node: usize) -> Result<(), DemoError> {
         self.spawn(node, &["up".into()])
     }
 
-    /// Runs a command of the executable on a node's state directory to its end; gives
-    /// what it said.
-    pub async fn command(&self, node: usize, args: &[&str]) -> Result<String, DemoError> {
+    /// Runs an `orbweave` command on a node's state directory, waits for it to exit, and returns its output.
+    pub async fn run_command(&self, node: usize, args: &[&str]) -> Result<String, DemoError> {
         let mut command = Command::new(&self.executable);
         if let Some(node) = self.nodes.get(node) {
             command.arg("--dir").arg(node.dir.path());
         }
         command.args(args).stdin(Stdio::null()).kill_on_drop(true);
         let shown = args.join(" ");
-        let failed = |said: String| DemoError::Command { command: shown.clone(), said };
-        let ended = timeout(2 * START_TIME_MAX, command.output()).await;
-        let output = ended
-            .map_err(|_| failed(format!("it did not end within {:?}", 2 * START_TIME_MAX)))?
+        let failed = |text: String| DemoError::Command { command: shown.clone(), said: text };
+        let result = timeout(2 * START_TIMEOUT, command.output()).await;
+        let output = result
+            .map_err(|_| failed(format!("timed out after {:?}", 2 * START_TIMEOUT)))?
             .map_err(|e| failed(e.to_string()))?;
-        let said = String::from_utf8_lossy(&output.stderr) + String::from_utf8_lossy(&output.stdout);
-        let said = said.trim().to_owned();
-        if output.status.success() { Ok(said) } else { Err(failed(said)) }
+        let text = String::from_utf8_lossy(&output.stderr) + String::from_utf8_lossy(&output.stdout);
+        let text = text.trim().to_owned();
+        if output.status.success() { Ok(text) } else { Err(failed(text)) }
     }
 
-    /// Kills a node without warning.
+    /// Kills a node with SIGKILL, without waiting for it to exit.
     pub async fn kill(&mut self, node: usize) -> Result<(), DemoError> {
         let Some(node) = self.nodes.get_mut(node) else { return Ok(()) };
         if let Some(mut child) = node.child.take() {
             child.start_kill().map_err(DemoError::io(format!("kill {}", node.name)))?;
-            // Reaped behind the story's back: the clock runs from the signal.
+            // Reap the process in the background, because failover is timed from the signal.
             tokio::spawn(async move { child.wait().await });
         }
         Ok(())
     }
 
-    /// The same, and waits until its process is gone: it can be started again.
+    /// Kills a node and waits for its process to exit, so that it can be started again.
     pub async fn kill_and_wait(&mut self, node: usize) -> Result<(), DemoError> {
         let Some(node) = self.nodes.get_mut(node) else { return Ok(()) };
         match node.child.take() {
@@ -176,12 +175,12 @@ impl Fleet {
         }
     }
 
-    /// Stops a node's process where it stands (SIGSTOP).
+    /// Suspends a node's process with SIGSTOP.
     pub fn freeze(&mut self, node: usize) -> Result<(), DemoError> {
         self.signal(node, Signal::STOP, true)
     }
 
-    /// Lets it go on (SIGCONT).
+    /// Resumes a frozen node's process with SIGCONT.
     pub fn thaw(&mut self, node: usize) -> Result<(), DemoError> {
         self.signal(node, Signal::CONT, false)
     }
@@ -196,12 +195,12 @@ impl Fleet {
         }
     }
 
-    /// The nodes that were not killed and are not frozen.
+    /// Returns the nodes that are neither killed nor frozen, with their indices.
     pub fn healthy(&self) -> impl Iterator<Item = (usize, &NodeProcess)> {
         self.nodes.iter().enumerate().filter(|(_, n)| n.child.is_some() && !n.frozen)
     }
 
-    /// The place of a node.
+    /// Returns the index of the node with this ID.
     pub fn index_of(&self, id: NodeId) -> Option<usize> {
         self.nodes.iter().position(|n| n.id == id)
     }
@@ -210,15 +209,15 @@ impl Fleet {
     pub async fn stop(&mut self) {
         for node in &mut self.nodes {
             if let Some(pid) = node.pid() {
-                // A frozen process takes no other signal than these two.
+                // A frozen process handles SIGTERM only after SIGCONT.
                 let _ = kill_process(pid, Signal::TERM);
                 let _ = kill_process(pid, Signal::CONT);
             }
         }
-        let until = Instant::now() + STOP_TIME_MAX;
+        let deadline = Instant::now() + STOP_TIMEOUT;
         for node in &mut self.nodes {
             if let Some(mut child) = node.child.take()
-                && tokio::time::timeout_at(until, child.wait()).await.is_err()
+                && tokio::time::timeout_at(deadline, child.wait()).await.is_err()
             {
                 let _ = child.kill().await;
             }
@@ -226,11 +225,11 @@ impl Fleet {
         self.root = None;
     }
 
-    /// Leaves everything running.
-    pub fn keep(&mut self) {
+    /// Leaves the nodes running and their directory in place after the demo exits.
+    pub fn detach(&mut self) {
         for node in &mut self.nodes {
             if let Some(child) = node.child.take() {
-                // Its handle alone would not kill it; nobody waits for it any more.
+                // Dropping the handle does not kill the process.
                 drop(child);
             }
         }
@@ -239,13 +238,13 @@ impl Fleet {
         }
     }
 
-    async fn ticket(&self) -> Result<String, DemoError> {
+    async fn create_ticket(&self) -> Result<String, DemoError> {
         let Some(founder) = self.nodes.first() else { return Ok(String::new()) };
         let uses = u32::try_from(self.nodes.len().saturating_sub(1)).unwrap_or(u32::MAX);
         let request = TicketRequest { uses, ttl_ms: 10 * 60 * 1000 };
-        let made: TicketResponse =
+        let response: TicketResponse =
             founder.client.post("/v1/tickets", &request).await.map_err(DemoError::api(founder.name))?;
-        Ok(made.ticket)
+        Ok(response.ticket)
     }
 
     fn spawn(&mut self, node: usize, args: &[String]) -> Result<(), DemoError> {
@@ -255,7 +254,7 @@ impl Fleet {
         let what = format!("start {}", node.name);
         let log =
             File::options().create(true).append(true).open(&node.log).map_err(DemoError::io(what.clone()))?;
-        let log_too = log.try_clone().map_err(DemoError::io(what.clone()))?;
+        let stderr_log = log.try_clone().map_err(DemoError::io(what.clone()))?;
         let child = Command::new(executable)
             .arg("--dir")
             .arg(node.dir.path())
@@ -268,8 +267,8 @@ impl Fleet {
             .arg(cache)
             .stdin(Stdio::null())
             .stdout(log)
-            .stderr(log_too)
-            // Ctrl-C in the terminal is for the demo, which then stops its nodes.
+            .stderr(stderr_log)
+            // Ctrl-C in the terminal must reach only the demo, which then stops its nodes.
             .process_group(0)
             .spawn()
             .map_err(DemoError::io(what))?;
@@ -277,30 +276,30 @@ impl Fleet {
         Ok(())
     }
 
-    /// Waits until a node answers, and says where.
-    pub async fn ready(&mut self, node: usize, show: &Show) -> Result<Status, DemoError> {
+    /// Waits until a node responds, registers its name with `timeline`, and returns its status.
+    pub async fn wait_until_ready(&mut self, node: usize, timeline: &Timeline) -> Result<Status, DemoError> {
         let Some(node) = self.nodes.get_mut(node) else {
-            return Err(DemoError::Built("it has no such node".to_owned()));
+            return Err(DemoError::Built("no node has this index".to_owned()));
         };
-        let until = Instant::now() + START_TIME_MAX;
+        let deadline = Instant::now() + START_TIMEOUT;
         loop {
             if let Ok(status) = node.client.get::<Status>("/v1/status").await {
                 node.id = status.node;
-                show.name(node.id, node.name);
+                timeline.set_name(node.id, node.name);
                 return Ok(status);
             }
             node.check_alive()?;
-            if Instant::now() > until {
-                let what = format!("an answer of {}", node.name);
-                return Err(DemoError::TooLate { what, within: START_TIME_MAX });
+            if Instant::now() > deadline {
+                let what = format!("a response from {}", node.name);
+                return Err(DemoError::TooLate { what, within: START_TIMEOUT });
             }
-            sleep(POLL_PAUSE).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 
-    /// Waits until every node sees every other.
-    pub async fn all_see_all(&mut self) -> Result<(), DemoError> {
-        let until = Instant::now() + START_TIME_MAX;
+    /// Waits until every node sees all others as alive.
+    pub async fn wait_until_connected(&mut self) -> Result<(), DemoError> {
+        let deadline = Instant::now() + START_TIMEOUT;
         let wanted = u32::try_from(self.nodes.len()).unwrap_or(u32::MAX);
         for node in &mut self.nodes {
             loop {
@@ -309,11 +308,11 @@ impl Fleet {
                     break;
                 }
                 node.check_alive()?;
-                if Instant::now() > until {
-                    let what = format!("{} seeing {wanted} nodes alive", node.name);
-                    return Err(DemoError::TooLate { what, within: START_TIME_MAX });
+                if Instant::now() > deadline {
+                    let what = format!("{} to see {wanted} live nodes", node.name);
+                    return Err(DemoError::TooLate { what, within: START_TIMEOUT });
                 }
-                sleep(POLL_PAUSE).await;
+                sleep(POLL_INTERVAL).await;
             }
         }
         Ok(())
@@ -334,7 +333,7 @@ impl NodeProcess {
         Pid::from_raw(i32::try_from(id).ok()?)
     }
 
-    /// An error with the end of its log when the process has ended by itself.
+    /// Returns an error with the last lines of the node's log if its process has exited unexpectedly.
     pub fn check_alive(&mut self) -> Result<(), DemoError> {
         let Some(child) = &mut self.child else { return Ok(()) };
         let Ok(Some(status)) = child.try_wait() else { return Ok(()) };
@@ -351,16 +350,16 @@ impl NodeProcess {
     }
 }
 
-/// The first port of a free range for all nodes. Two demos at once begin to look at
-/// different places.
-fn free_ports(nodes: usize) -> Result<u16, DemoError> {
-    let wanted = PORTS_PER_NODE * u16::try_from(nodes).unwrap_or(u16::MAX / PORTS_PER_NODE);
-    let room = (PORTS.end - PORTS.start) / wanted;
-    let begin = u16::try_from(std::process::id() % u32::from(room)).unwrap_or_default();
-    (0..room)
-        .map(|i| PORTS.start + (begin + i) % room * wanted)
-        .find(|&first| (first..first + wanted).all(is_free))
-        .ok_or(DemoError::Ports(wanted))
+/// Returns the first port of a free range that is large enough for all nodes. The search starts at an offset
+/// derived from the process ID, so that concurrent demos try different ranges.
+fn find_free_ports(nodes: usize) -> Result<u16, DemoError> {
+    let port_count = PORTS_PER_NODE * u16::try_from(nodes).unwrap_or(u16::MAX / PORTS_PER_NODE);
+    let range_count = (PORTS.end - PORTS.start) / port_count;
+    let start = u16::try_from(std::process::id() % u32::from(range_count)).unwrap_or_default();
+    (0..range_count)
+        .map(|i| PORTS.start + (start + i) % range_count * port_count)
+        .find(|&first| (first..first + port_count).all(is_free))
+        .ok_or(DemoError::Ports(port_count))
 }
 
 fn is_free(port: u16) -> bool {

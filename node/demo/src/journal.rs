@@ -1,6 +1,6 @@
-//! The events of all nodes, as they arrive over each node's own admin API.
+//! Collects the events of all nodes from their admin APIs.
 
-use super::show::Show;
+use super::timeline::Timeline;
 use orbweave_api::client::{Client, Item};
 use orbweave_api::event::{Event, EventKind};
 use orbweave_model::NodeId;
@@ -10,63 +10,70 @@ use std::time::Duration;
 use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
 
-/// Events that are kept; the demo makes some thousands.
+/// Maximum number of stored events. The demo produces a few thousand.
 const EVENTS_MAX: usize = 200_000;
-/// A rest before a stream that broke is opened again: a frozen node's does not break,
-/// and a killed node's stays broken.
-const REOPEN_PAUSE: Duration = Duration::from_millis(500);
+/// Delay before a broken event stream is reopened. A frozen node's stream does not break, and a killed node's
+/// stays broken.
+const RECONNECT_DELAY: Duration = Duration::from_millis(500);
 
-/// All events so far.
+/// The events received from all nodes so far.
 #[derive(Default)]
 pub struct Journal {
     events: Mutex<Vec<Event>>,
 }
 
 impl Journal {
-    /// Takes in what a node tells, from its first event on, until the handle is dropped.
-    /// Where `show` is given it tells of them.
-    pub fn follow(self: &Arc<Self>, client: Client, show: Option<Arc<Show>>) -> AbortOnDropHandle<()> {
+    /// Collects a node's events, starting with its first, until the returned handle is dropped. Also prints
+    /// them to `timeline`, if given.
+    pub fn follow(
+        self: &Arc<Self>,
+        client: Client,
+        timeline: Option<Arc<Timeline>>,
+    ) -> AbortOnDropHandle<()> {
         let journal = self.clone();
         AbortOnDropHandle::new(tokio::spawn(async move {
             loop {
                 if let Ok(mut lines) = client.lines("/v1/events?follow=true").await {
                     while let Ok(Some(item)) = lines.next::<Event>().await {
                         match item {
-                            Item::Value(event) => journal.add(event, show.as_deref()),
-                            // Only other nodes can be missing, and none is asked.
+                            Item::Value(event) => journal.add(event, timeline.as_deref()),
+                            // This reports other nodes that did not respond, and no other node is queried.
                             Item::Missing(_) => {}
                             Item::Skipped(n) => {
-                                if let Some(show) = &show {
-                                    show.line(&format!("{n} events came too fast and are missing"));
+                                if let Some(timeline) = &timeline {
+                                    timeline.print_line(&format!(
+                                        "{n} events were dropped because they arrived too fast"
+                                    ));
                                 }
                             }
                         }
                     }
                 }
-                sleep(REOPEN_PAUSE).await;
+                sleep(RECONNECT_DELAY).await;
             }
         }))
     }
 
-    fn add(&self, event: Event, show: Option<&Show>) {
+    fn add(&self, event: Event, timeline: Option<&Timeline>) {
         let mut events = self.events();
-        // A stream that was opened again repeats its last events.
+        // A reopened stream repeats recent events.
         if events.len() < EVENTS_MAX && !events.contains(&event) {
-            if let Some(show) = show {
-                show.event(&event);
+            if let Some(timeline) = timeline {
+                timeline.print_event(&event);
             }
             events.push(event);
         }
     }
 
-    /// The first event, by the clock, for which this holds.
-    pub fn first(&self, holds: impl Fn(&Event) -> bool) -> Option<Event> {
-        self.events().iter().filter(|e| holds(e)).min_by_key(|e| e.at_ms).cloned()
+    /// Returns the earliest event, by timestamp, that matches `predicate`.
+    pub fn find_earliest(&self, predicate: impl Fn(&Event) -> bool) -> Option<Event> {
+        self.events().iter().filter(|e| predicate(e)).min_by_key(|e| e.at_ms).cloned()
     }
 
-    /// Instances that nodes outside `faulted` started anew, without having given the slot to another node before.
-    pub fn restarts(&self, workload: &str, faulted: &BTreeSet<NodeId>) -> u64 {
-        restarts(&self.events(), workload, faulted)
+    /// Counts the restarts of a workload's replicas on nodes outside `faulted`. A start after the slot had
+    /// moved to another node is not a restart.
+    pub fn count_restarts(&self, workload: &str, faulted: &BTreeSet<NodeId>) -> u64 {
+        count_restarts(&self.events(), workload, faulted)
     }
 
     fn events(&self) -> MutexGuard<'_, Vec<Event>> {
@@ -74,18 +81,18 @@ impl Journal {
     }
 }
 
-fn restarts(events: &[Event], workload: &str, faulted: &BTreeSet<NodeId>) -> u64 {
+fn count_restarts(events: &[Event], workload: &str, faulted: &BTreeSet<NodeId>) -> u64 {
     let mut running: BTreeSet<(NodeId, u32)> = BTreeSet::new();
     let mut restarts = 0;
-    let is_asked = |e: &&Event| {
+    let is_relevant = |e: &&Event| {
         e.workload.as_ref().is_some_and(|w| w.as_str() == workload) && !faulted.contains(&e.node)
     };
-    for event in events.iter().filter(is_asked) {
-        let place = (event.node, event.slot.unwrap_or_default());
+    for event in events.iter().filter(is_relevant) {
+        let key = (event.node, event.slot.unwrap_or_default());
         match event.kind {
-            EventKind::Started => restarts += u64::from(!running.insert(place)),
-            // Another node has the slot: this one may get it back later.
-            EventKind::Drained => drop(running.remove(&place)),
+            EventKind::Started => restarts += u64::from(!running.insert(key)),
+            // The slot moved to another node, and may return to this one later.
+            EventKind::Drained => drop(running.remove(&key)),
             _ => {}
         }
     }
@@ -111,13 +118,13 @@ mod tests {
     fn a_second_start_in_one_slot_of_a_healthy_node_is_a_restart() {
         let events =
             [started(1, 0, 1), started(2, 1, 2), started(1, 2, 3), started(3, 0, 4), started(3, 0, 5)];
-        assert_eq!(restarts(&events, "w", &BTreeSet::new()), 1);
-        assert_eq!(restarts(&events, "w", &BTreeSet::from([NodeId([3; 32])])), 0);
-        assert_eq!(restarts(&events, "other", &BTreeSet::new()), 0);
+        assert_eq!(count_restarts(&events, "w", &BTreeSet::new()), 1);
+        assert_eq!(count_restarts(&events, "w", &BTreeSet::from([NodeId([3; 32])])), 0);
+        assert_eq!(count_restarts(&events, "other", &BTreeSet::new()), 0);
     }
     #[test]
     fn a_slot_that_went_to_another_node_and_came_back_was_not_restarted() {
         let drained = event(EventKind::Drained, 1, 0, 2);
-        assert_eq!(restarts(&[started(1, 0, 1), drained, started(1, 0, 3)], "w", &BTreeSet::new()), 0);
+        assert_eq!(count_restarts(&[started(1, 0, 1), drained, started(1, 0, 3)], "w", &BTreeSet::new()), 0);
     }
 }

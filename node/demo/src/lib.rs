@@ -1,6 +1,6 @@
-//! `orbweave demo`: a mesh from the clouds to satellites, as real node processes on this machine that lose
-//! one another. It drives the real executable as a user would, and measures from outside: by what arrived,
-//! and by what each node says it did. See `docs/DEMO.md`.
+//! `orbweave demo`: runs a mesh of clouds, ground stations and satellites as real node processes on this
+//! machine, and injects failures. The demo drives the real executable as a user would, and measures from
+//! outside, using the results that arrive and the events that each node reports. See `docs/DEMO.md`.
 
 mod args;
 mod assets;
@@ -10,16 +10,16 @@ mod fleet;
 mod http;
 mod journal;
 mod quick;
-mod show;
 mod signals;
 mod sky;
+mod timeline;
 
 pub use args::DemoArgs;
 pub use error::DemoError;
 
-/// Plays the demo, says how it went, and leaves nothing behind unless it is told to.
+/// Runs the demo and prints the result. Stops the nodes and removes their files unless `--keep` is set.
 pub async fn run(args: DemoArgs) -> Result<(), DemoError> {
-    // Scripts of the first release ask for these without saying which demo they mean.
+    // Scripts written for the first release pass these flags without `--quick`, and expect the short demo.
     let is_quick = args.quick || (!args.headless && (args.json || args.keep));
     if is_quick { quick::run(args).await } else { sky::run(args).await }
 }

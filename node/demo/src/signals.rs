@@ -4,9 +4,9 @@ use crate::error::DemoError;
 use tokio::signal::unix::{SignalKind, signal};
 
 /// Resolves on SIGINT, SIGTERM or SIGHUP.
-pub(crate) async fn interrupted() -> DemoError {
-    let on = |kind| signal(kind).map_err(DemoError::io("listen for signals"));
-    let (mut terminate, mut hang_up) = match (on(SignalKind::terminate()), on(SignalKind::hangup())) {
+pub(crate) async fn wait_for_interrupt() -> DemoError {
+    let listen = |kind| signal(kind).map_err(DemoError::io("listen for signals"));
+    let (mut terminate, mut hang_up) = match (listen(SignalKind::terminate()), listen(SignalKind::hangup())) {
         (Ok(terminate), Ok(hang_up)) => (terminate, hang_up),
         (Err(error), _) | (_, Err(error)) => return error,
     };

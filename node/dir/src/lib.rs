@@ -1,8 +1,7 @@
-//! The state directory: where a node keeps its keys, its store and its socket.
+//! The state directory, which holds a node's keys, database and admin socket.
 //!
-//! Only its owner may enter it. A secret key that others could read is refused rather
-//! than used. One process at a time holds the directory, by a lock that the operating
-//! system takes back however the process ends.
+//! Only its owner can access it. A secret key that other users can read is rejected. A file lock limits the
+//! directory to one process at a time; the operating system releases the lock however the process exits.
 
 pub mod last_words;
 pub mod membership;
@@ -18,70 +17,72 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsE
 use std::path::{Path, PathBuf};
 use zeroize::Zeroizing;
 
-/// The longest path that a Unix socket can have (`sun_path`, with its closing zero).
+/// Maximum length of a Unix socket path (`sun_path` minus its terminating NUL).
 const SOCKET_PATH_BYTES_MAX: usize = 107;
-/// The largest small file: keys, genesis, certificate, peers.
+/// Maximum size of a small file, such as a key, the genesis document, the certificate or the peer list.
 const SMALL_FILE_BYTES_MAX: u64 = 64 * 1024;
 
-/// Why the state directory cannot be used.
+/// An error accessing the state directory.
 #[derive(Debug, thiserror::Error)]
 pub enum StateDirError {
-    /// The operating system refused.
+    /// A file system operation failed.
     #[error("cannot {what} {}: {source}", path.display())]
     Io {
-        /// What was tried.
+        /// The operation that failed, as a verb.
         what: &'static str,
-        /// On which file.
+        /// The path that was accessed.
         path: PathBuf,
-        /// What the operating system says.
+        /// The underlying I/O error.
         source: io::Error,
     },
-    /// It belongs to another user, as after one start with `sudo`.
+    /// Access was denied because another user owns the file, for example after the node was started with
+    /// `sudo`.
     #[error(
-        "cannot {what} {}: {} belongs to user {owner}, and this is user {me}; run this as that user, or, if it should be yours, change its owner (chown)",
+        "cannot {what} {}: {} belongs to user {owner}, but the current user is {me}; run this as its owner, \
+         or, if it should be yours, change its owner (chown)",
         path.display(), found.display()
     )]
     Owner {
-        /// What was tried.
+        /// The operation that failed, as a verb.
         what: &'static str,
-        /// On which file.
+        /// The path that was accessed.
         path: PathBuf,
-        /// The file, or the folder that hides it.
+        /// The file that the other user owns, or the inaccessible directory that contains it.
         found: PathBuf,
-        /// Whose it is.
+        /// The owner's user ID.
         owner: u32,
-        /// Who runs this.
+        /// The effective user ID of this process.
         me: u32,
     },
-    /// Neither `--dir` nor a home is known.
-    #[error("no place for the state: give --dir, or set ORBWEAVE_DIR or HOME")]
+    /// No `--dir` was given, and the home directory is unknown.
+    #[error("cannot determine the state directory: give --dir, or set ORBWEAVE_DIR or HOME")]
     NoHome,
-    /// Another process holds the directory.
-    #[error("a node already runs in {}{}; stop it with `orbweave down`, or give another --dir", dir.display(), process(*pid))]
+    /// Another process has locked the directory.
+    #[error("a node is already running in {}{}; stop it with `orbweave down`, or give another --dir", dir.display(), format_pid(*pid))]
     InUse {
-        /// The directory.
+        /// The state directory.
         dir: PathBuf,
-        /// The process that holds it, where it said so.
+        /// The ID of the process that holds the lock, if it was recorded.
         pid: Option<u32>,
     },
-    /// Others than the owner could read a secret.
-    #[error("{} can be read by others (mode {mode:03o}); if nobody did, run: chmod 600 {}", path.display(), path.display())]
+    /// A secret file is accessible to users other than its owner.
+    #[error("{} can be read by other users (mode {mode:03o}); if it has not been compromised, run: chmod 600 {}", path.display(), path.display())]
     Exposed {
-        /// The file.
+        /// The path of the secret file.
         path: PathBuf,
-        /// Its mode.
+        /// The file's permission bits.
         mode: u32,
     },
-    /// A key file does not hold a key.
-    #[error("{} holds no secret key (64 hexadecimal digits): bring it back from a copy", .0.display())]
+    /// A key file does not contain a valid key.
+    #[error("{} does not contain a secret key (64 hexadecimal digits): restore it from a backup", .0.display())]
     NoKey(PathBuf),
-    /// A file that is never overwritten is already there.
-    #[error("{} is already there, and is never overwritten", .0.display())]
+    /// A file that must not be overwritten already exists.
+    #[error("{} already exists and will not be overwritten", .0.display())]
     Exists(PathBuf),
-    /// A file is far larger than what belongs there.
-    #[error("{} is larger than {SMALL_FILE_BYTES_MAX} bytes and cannot be what belongs there", .0.display())]
+    /// A file is much larger than any valid content.
+    #[error("{} is invalid: it is larger than {SMALL_FILE_BYTES_MAX} bytes", .0.display())]
     TooLarge(PathBuf),
-    /// The directory's path is too long for a socket in it.
+    /// The directory's path is too long for a Unix socket inside it.
     #[error("{} is too long for a Unix socket ({SOCKET_PATH_BYTES_MAX} bytes at most); give a shorter --dir", .0.display())]
     SocketPath(PathBuf),
 }
@@ -92,45 +93,46 @@ impl From<StateDirError> for Failure {
     }
 }
 
-fn process(pid: Option<u32>) -> String {
+fn format_pid(pid: Option<u32>) -> String {
     pid.map(|pid| format!(" (process {pid})")).unwrap_or_default()
 }
 
-/// What the operating system refused, and whose the file is where that is why.
-pub fn io_error(what: &'static str, path: &Path) -> impl FnOnce(io::Error) -> StateDirError {
+/// Returns a closure that wraps an I/O error on `path`. The result names the file's owner if access was
+/// denied because another user owns the file.
+pub fn io_error(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> StateDirError {
     move |source| {
         let me = rustix::process::geteuid().as_raw();
-        // A folder that is closed to others hides its files: then it is the folder that tells.
+        // Files in an inaccessible directory cannot be inspected, so use the nearest ancestor that can.
         let found = path.ancestors().find_map(|path| Some((path, fs::metadata(path).ok()?.uid())));
         let path = path.to_owned();
         match found {
             Some((found, owner)) if owner != me && source.kind() == io::ErrorKind::PermissionDenied => {
-                StateDirError::Owner { what, found: found.to_owned(), path, owner, me }
+                StateDirError::Owner { what: action, found: found.to_owned(), path, owner, me }
             }
-            _ => StateDirError::Io { what, path, source },
+            _ => StateDirError::Io { what: action, path, source },
         }
     }
 }
 
-/// A secret key that a state directory may hold.
+/// A secret key file in the state directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum KeyFile {
-    /// The node's own identity.
+    /// The node's identity key.
     Node,
-    /// The next one, until the mesh has let it in.
+    /// The node's new identity key, until the mesh has admitted it.
     NextNode,
-    /// Signs the genesis and trust documents.
+    /// The key that signs the genesis document and trust documents.
     Root,
-    /// Signs certificates of nodes.
+    /// The key that signs node certificates.
     Admission,
-    /// Signs releases.
+    /// The key that signs releases.
     Publisher,
-    /// Signs what should run.
+    /// The key that signs workload specifications.
     Operator,
 }
 
 impl KeyFile {
-    /// The file's name.
+    /// Returns the file name.
     pub fn name(self) -> &'static str {
         match self {
             Self::Node => "node.key",
@@ -143,138 +145,139 @@ impl KeyFile {
     }
 }
 
-/// The paths in a state directory, and what is kept there.
+/// A state directory, with the paths of its files and methods to access them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StateDir {
     root: PathBuf,
 }
 
-/// Holds the directory; released when dropped, or when the process ends.
+/// An exclusive lock on a state directory. It is released when dropped or when the process exits.
 #[derive(Debug)]
 pub struct DirLock {
     _file: File,
 }
 
 impl StateDir {
-    /// The directory that was given, or `$XDG_STATE_HOME/orbweave`, or
-    /// `~/.local/state/orbweave`. Nothing is created.
+    /// Returns the given directory, falling back to `$XDG_STATE_HOME/orbweave` and then
+    /// `~/.local/state/orbweave`. Does not create it.
     pub fn locate(given: Option<PathBuf>) -> Result<Self, StateDirError> {
         let absolute = |name: &str| std::env::var_os(name).map(PathBuf::from).filter(|p| p.is_absolute());
         let root = given
             .or_else(|| absolute("XDG_STATE_HOME").map(|state| state.join("orbweave")))
             .or_else(|| absolute("HOME").map(|home| home.join(".local/state/orbweave")))
             .ok_or(StateDirError::NoHome)?;
-        // Absolute, since a node in the background changes its working directory.
+        // Make the path absolute, because a background node changes its working directory.
         let root = std::path::absolute(&root).map_err(io_error("find", &root))?;
         Ok(Self { root })
     }
 
-    /// The directory itself.
+    /// Returns the path of the directory.
     pub fn path(&self) -> &Path {
         &self.root
     }
 
-    /// The mesh's first document.
+    /// Returns the path of the mesh's genesis document.
     pub fn genesis(&self) -> PathBuf {
         self.root.join("genesis")
     }
 
-    /// This node's certificate.
+    /// Returns the path of this node's certificate.
     pub fn certificate(&self) -> PathBuf {
         self.root.join("certificate")
     }
 
-    /// The store.
+    /// Returns the path of the node's database.
     pub fn database(&self) -> PathBuf {
         self.root.join("state.redb")
     }
 
-    /// Components and other content by hash.
+    /// Returns the directory of components and other content-addressed blobs.
     pub fn blobs(&self) -> PathBuf {
         self.root.join("blobs")
     }
 
-    /// Objects of containers that this node keeps.
+    /// Returns the directory of the container objects stored on this node.
     pub fn objects(&self) -> PathBuf {
         self.root.join("objects")
     }
 
-    /// Logins of what workloads use, each a file.
+    /// Returns the directory of credentials for the external services that workloads use, one file each.
     pub fn secrets(&self) -> PathBuf {
         self.root.join("secrets")
     }
 
-    /// The secrets of the mesh that this node has, sealed to its key.
+    /// Returns the directory of this node's copies of the mesh's secrets, which are encrypted to its key.
     pub fn sealed(&self) -> PathBuf {
         self.root.join("sealed")
     }
 
-    /// Compiled components.
+    /// Returns the directory of compiled components.
     pub fn cache(&self) -> PathBuf {
         self.root.join("cache")
     }
 
-    /// Files of guests, for as long as the node runs.
+    /// Returns the directory of guest files, which last only while the node runs.
     pub fn files(&self) -> PathBuf {
         self.root.join("files")
     }
 
-    /// The admin API's socket.
+    /// Returns the path of the admin API's socket.
     pub fn socket(&self) -> PathBuf {
         self.root.join("admin.sock")
     }
 
-    /// The token of the admin API on TCP.
+    /// Returns the path of the token for the admin API over TCP.
     pub fn token(&self) -> PathBuf {
         self.root.join("admin.token")
     }
 
-    /// The token of the same that only reads: for the dashboard, and for Prometheus.
+    /// Returns the path of the read-only admin API token, used by the dashboard and Prometheus.
     pub fn read_token(&self) -> PathBuf {
         self.root.join("read.token")
     }
 
-    /// What a node in the background writes.
+    /// Returns the path of a background node's log file.
     pub fn log(&self) -> PathBuf {
         self.root.join("node.log")
     }
 
-    /// The process that holds the directory.
+    /// Returns the path of the file with the ID of the process that locked the directory.
     pub fn pid(&self) -> PathBuf {
         self.root.join("pid")
     }
 
-    /// Why the node ended, if it ended by an error.
+    /// Returns the path of the file that records the error with which the node last exited.
     pub fn ended(&self) -> PathBuf {
         self.root.join("ended")
     }
 
-    /// The tickets that this node issued.
+    /// Returns the path where the tickets issued by this node are stored.
     pub fn tickets(&self) -> PathBuf {
         self.root.join("tickets")
     }
 
-    /// Nodes to ask first, one `NODEID@address` a line: those that a ticket named.
+    /// Returns the path of the list of seed peers taken from a ticket, one `NODEID@address` per line.
     pub fn peers(&self) -> PathBuf {
         self.root.join("peers")
     }
 
-    /// What the node was told by flags, for the next start.
+    /// Returns the path of the settings saved from command-line flags for the next start.
     pub fn settings(&self) -> PathBuf {
         self.root.join("node.yaml")
     }
 
-    /// The same as of the last start: what is left where a power cut emptied that file.
+    /// Returns the path of the copy of the settings from the last start, which remains if a power cut empties
+    /// the settings file.
     pub fn last_settings(&self) -> PathBuf {
         self.root.join("node.yaml.last")
     }
 
-    /// The file of a key.
+    /// Returns the path of a key file.
     pub fn key(&self, key: KeyFile) -> PathBuf {
         self.root.join(key.name())
     }
 
-    /// The socket's path, if the operating system can take it.
+    /// Returns the path of the admin socket, or an error if it is too long for a Unix socket.
     pub fn socket_checked(&self) -> Result<PathBuf, StateDirError> {
         let socket = self.socket();
         if socket.as_os_str().len() > SOCKET_PATH_BYTES_MAX {
@@ -283,16 +286,17 @@ impl StateDir {
         Ok(socket)
     }
 
-    /// Makes the directory, for its owner alone.
+    /// Creates the directory, accessible only to its owner.
     pub fn create(&self) -> Result<(), StateDirError> {
-        let made = fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.root);
-        made.map_err(io_error("make", &self.root))?;
-        // It may have been there, or a umask may have been at work.
+        let created = fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.root);
+        created.map_err(io_error("create", &self.root))?;
+        // The directory may already have existed, or the umask may have changed its mode.
         fs::set_permissions(&self.root, fs::Permissions::from_mode(0o700))
-            .map_err(io_error("close to others", &self.root))
+            .map_err(io_error("restrict access to", &self.root))
     }
 
-    /// Takes the directory for this process. [`StateDirError::InUse`] names who has it.
+    /// Locks the directory for this process. If another process holds the lock, [`StateDirError::InUse`]
+    /// identifies it.
     pub fn lock(&self) -> Result<DirLock, StateDirError> {
         let path = self.root.join("lock");
         let file = OpenOptions::new()
@@ -314,7 +318,7 @@ impl StateDir {
         }
     }
 
-    /// Blocks until no process holds the directory.
+    /// Blocks until no process holds the directory's lock.
     pub fn wait_unlocked(&self) -> Result<(), StateDirError> {
         let path = self.root.join("lock");
         let file = match File::open(&path) {
@@ -326,7 +330,7 @@ impl StateDir {
             .map_err(|e| io_error("wait for", &path)(e.into()))
     }
 
-    /// The process that took the directory last.
+    /// Returns the ID of the process that last locked the directory.
     pub fn running_pid(&self) -> Option<u32> {
         fs::read_to_string(self.pid()).ok()?.trim().parse().ok()
     }
@@ -337,26 +341,27 @@ impl StateDir {
         read_small(file, path)
     }
 
-    /// Whether there is such a file. A folder that is closed to this user is an error.
+    /// Returns whether the file exists. Fails if its directory is inaccessible to this user.
     pub fn has(&self, path: &Path) -> Result<bool, StateDirError> {
         path.try_exists().map_err(io_error("look for", path))
     }
 
-    /// Writes a small file, whole or not at all, for its owner alone.
+    /// Atomically writes a small file that only its owner can access.
     pub fn write(&self, path: &Path, bytes: &[u8]) -> Result<(), StateDirError> {
         let written = || -> io::Result<()> {
-            let folder = path.parent().unwrap_or(&self.root);
-            // Made with mode 0600 by the crate, beside its place so that the rename is one step.
-            let mut file = tempfile::NamedTempFile::new_in(folder)?;
+            let parent = path.parent().unwrap_or(&self.root);
+            // `tempfile` creates the file with mode 0600. It is in the target directory so that the rename is
+            // atomic.
+            let mut file = tempfile::NamedTempFile::new_in(parent)?;
             file.write_all(bytes)?;
             file.as_file().sync_all()?;
             file.persist(path)?;
-            File::open(folder)?.sync_all()
+            File::open(parent)?.sync_all()
         };
         written().map_err(io_error("write", path))
     }
 
-    /// Writes a small file that must not be there yet.
+    /// Writes a small file, failing if it already exists.
     pub fn write_new(&self, path: &Path, bytes: &[u8]) -> Result<(), StateDirError> {
         if path.exists() {
             return Err(StateDirError::Exists(path.to_owned()));
@@ -364,41 +369,42 @@ impl StateDir {
         self.write(path, bytes)
     }
 
-    /// Reads one of the directory's own keys.
+    /// Reads a key from the state directory.
     pub fn read_key(&self, key: KeyFile) -> Result<SecretKey, StateDirError> {
         read_key_file(&self.key(key))
     }
 
-    /// Draws a new key and keeps it. An existing one is never replaced.
+    /// Generates and saves a new key. Never replaces an existing one.
     pub fn create_key(&self, key: KeyFile) -> Result<SecretKey, StateDirError> {
         self.create_key_at(&self.key(key))
     }
 
-    /// The same in a file of one's own choice.
+    /// Generates a new key and saves it at `path`. Never replaces an existing file.
     pub fn create_key_at(&self, path: &Path) -> Result<SecretKey, StateDirError> {
-        let bytes = Zeroizing::new(random_bytes().map_err(io_error("draw a key for", path))?);
+        let bytes = Zeroizing::new(random_bytes().map_err(io_error("generate a key for", path))?);
         let text = Zeroizing::new(format!("{}\n", data_encoding::HEXLOWER.encode(bytes.as_slice())));
         self.write_new(path, text.as_bytes())?;
         Ok(SecretKey::from_bytes(*bytes))
     }
 
-    /// The key, drawn now if there is none.
+    /// Reads a key, or generates and saves it if it does not exist.
     pub fn key_or_new(&self, key: KeyFile) -> Result<SecretKey, StateDirError> {
         if self.has(&self.key(key))? { self.read_key(key) } else { self.create_key(key) }
     }
 }
 
-/// Bytes from the operating system's source of randomness.
+/// Returns random bytes from the operating system.
 pub fn random_bytes<const N: usize>() -> io::Result<[u8; N]> {
     let mut bytes = [0; N];
     SysRng.try_fill_bytes(&mut bytes).map_err(io::Error::other)?;
     Ok(bytes)
 }
 
-/// Reads a key file, which nobody but its owner may be able to read.
+/// Reads a key file. Fails if users other than its owner can access it.
 pub fn read_key_file(path: &Path) -> Result<SecretKey, StateDirError> {
     let file = File::open(path).map_err(io_error("read", path))?;
-    // Asked of the file that was opened, so that it cannot be exchanged in between.
+    // Check the open file rather than the path, so that the file cannot be swapped between the check and the
+    // read.
     let mode = file.metadata().map_err(io_error("read", path))?.permissions().mode() & 0o777;
     if mode & 0o077 != 0 {
         return Err(StateDirError::Exposed { path: path.to_owned(), mode });
@@ -422,7 +428,7 @@ fn read_small(file: File, path: &Path) -> Result<Vec<u8>, StateDirError> {
 mod tests {
     use super::*;
 
-    fn fresh() -> (tempfile::TempDir, StateDir) {
+    fn temp_state_dir() -> (tempfile::TempDir, StateDir) {
         let temp = tempfile::tempdir().unwrap();
         let dir = StateDir::locate(Some(temp.path().join("a/state"))).unwrap();
         dir.create().unwrap();
@@ -435,7 +441,7 @@ mod tests {
 
     #[test]
     fn only_the_owner_may_enter_the_directory_and_read_its_files() {
-        let (_temp, dir) = fresh();
+        let (_temp, dir) = temp_state_dir();
         assert_eq!(mode(dir.path()), 0o700);
         dir.create_key(KeyFile::Node).unwrap();
         assert_eq!(mode(&dir.key(KeyFile::Node)), 0o600);
@@ -443,12 +449,12 @@ mod tests {
         assert_eq!(mode(&dir.genesis()), 0o600);
         fs::set_permissions(dir.path(), fs::Permissions::from_mode(0o755)).unwrap();
         dir.create().unwrap();
-        assert_eq!(mode(dir.path()), 0o700, "an open directory is closed");
+        assert_eq!(mode(dir.path()), 0o700, "the permissions of an existing directory are restricted");
     }
 
     #[test]
     fn a_key_is_read_back_and_never_replaced() {
-        let (_temp, dir) = fresh();
+        let (_temp, dir) = temp_state_dir();
         let key = dir.create_key(KeyFile::Publisher).unwrap();
         assert_eq!(dir.read_key(KeyFile::Publisher).unwrap().public(), key.public());
         assert_eq!(dir.key_or_new(KeyFile::Publisher).unwrap().public(), key.public());
@@ -458,7 +464,7 @@ mod tests {
 
     #[test]
     fn a_key_that_others_could_read_is_refused() {
-        let (_temp, dir) = fresh();
+        let (_temp, dir) = temp_state_dir();
         dir.create_key(KeyFile::Node).unwrap();
         let path = dir.key(KeyFile::Node);
         fs::set_permissions(&path, fs::Permissions::from_mode(0o640)).unwrap();
@@ -466,13 +472,16 @@ mod tests {
         let path = path.display();
         assert_eq!(
             error,
-            format!("{path} can be read by others (mode 640); if nobody did, run: chmod 600 {path}")
+            format!(
+                "{path} can be read by other users (mode 640); if it has not been compromised, run: chmod \
+                 600 {path}"
+            )
         );
     }
 
     #[test]
-    fn what_is_no_key_is_refused_and_not_shown() {
-        let (_temp, dir) = fresh();
+    fn an_invalid_key_file_is_rejected_without_showing_its_contents() {
+        let (_temp, dir) = temp_state_dir();
         for text in [&b"secret"[..], b"", &[b'0'; 65], &[0xff; 64]] {
             dir.write(&dir.key(KeyFile::Node), text).unwrap();
             let error = dir.read_key(KeyFile::Node).unwrap_err();
@@ -484,12 +493,13 @@ mod tests {
 
     #[test]
     fn one_process_at_a_time_holds_the_directory() {
-        let (_temp, dir) = fresh();
+        let (_temp, dir) = temp_state_dir();
         dir.wait_unlocked().unwrap();
         let lock = dir.lock().unwrap();
         let error = dir.lock().unwrap_err().to_string();
         let expected = format!(
-            "a node already runs in {} (process {}); stop it with `orbweave down`, or give another --dir",
+            "a node is already running in {} (process {}); stop it with `orbweave down`, or give another \
+             --dir",
             dir.path().display(),
             std::process::id()
         );
@@ -500,7 +510,7 @@ mod tests {
     }
 
     #[test]
-    fn a_path_that_no_socket_can_have_is_refused_with_the_remedy() {
+    fn a_path_too_long_for_a_socket_is_rejected_with_a_fix() {
         let dir = StateDir::locate(Some(PathBuf::from(format!("/tmp/{}", "d".repeat(120))))).unwrap();
         assert!(dir.socket_checked().unwrap_err().to_string().ends_with("give a shorter --dir"));
     }

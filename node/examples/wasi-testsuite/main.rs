@@ -1,42 +1,42 @@
-//! Runs the programs of the public test suite of WASI (github.com/WebAssembly/wasi-testsuite) as a
-//! node runs jobs, and compares what they do with what the suite expects:
+//! Runs the programs of the public WASI test suite (github.com/WebAssembly/wasi-testsuite) the way a node
+//! runs jobs, and compares their results with the suite's expectations:
 //!
 //! ```text
 //! cargo run --release -p orbweave --example wasi-testsuite -- FOLDER [-o json] [--wasmtime PROGRAM]
 //! ```
 //!
-//! `FOLDER` is a checkout of the suite's branch `prod/testsuite-base`, which alone has them built.
-//! Programs that want a network are left out, since a job has none. Where `wasmtime` is
-//! on the PATH, or named, it runs the same programs, and a difference is shown beside each; the command
-//! fails where a program passes there and not here, or, without it, where any fails.
+//! `DIR_ENV_VAR` is a checkout of the suite's `prod/testsuite-base` branch, the only one with built programs.
+//! Programs that need a network are skipped, because a job has none. If `wasmtime` is on the PATH or
+//! specified, it runs the same programs and its results are shown alongside. The command fails if a program
+//! passes under `wasmtime` but not under Orbweave or, without `wasmtime`, if any program fails.
 
-mod ours;
+mod node_runtime;
 mod reference;
 mod report;
 mod suite;
 
 use clap::{Parser, ValueEnum};
-use ours::Ours;
+use node_runtime::NodeRuntime;
 use reference::Wasmtime;
 use report::{Outcome, Report, Row};
 use std::error::Error;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
-use suite::{Case, Ended};
+use suite::{ProgramResult, TestCase};
 
-/// A program that has not ended by then does not end.
+/// Maximum run time of one program.
 const RUN_TIME_MAX: Duration = Duration::from_secs(30);
 
-/// Runs the programs of the public WASI test suite, and compares
+/// Run the programs of the public WASI test suite and check their results
 #[derive(Parser)]
 struct Args {
-    /// The suite: a checkout of its branch `prod/testsuite-base`
+    /// A checkout of the suite's `prod/testsuite-base` branch
     folder: PathBuf,
-    /// How to print the result
+    /// Output format
     #[arg(short, long, value_enum, default_value = "table")]
     output: Output,
-    /// The command line of wasmtime to compare with [default: the one on the PATH, if any]
+    /// The wasmtime executable to compare with [default: the one on the PATH, if any]
     #[arg(long, value_name = "PROGRAM")]
     wasmtime: Option<PathBuf>,
 }
@@ -48,19 +48,19 @@ enum Output {
 }
 
 fn main() -> ExitCode {
-    // The runtime starts this program again to compile.
+    // The runtime re-executes this program to compile components.
     if std::env::args().nth(1).as_deref() == Some(orbweave_wasm::COMPILE_ARGUMENT) {
         return orbweave_wasm::compile_child_main();
     }
     let args = Args::parse();
-    let runtime = tokio::runtime::Runtime::new().expect("threads can be started");
+    let runtime = tokio::runtime::Runtime::new().expect("cannot start the async runtime");
     match runtime.block_on(run(&args)) {
         Ok(report) => {
             match args.output {
                 Output::Table => print!("{report}"),
                 Output::Json => println!("{}", serde_json::to_string_pretty(&report).expect("plain data")),
             }
-            if report.is_good() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+            if report.is_success() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
         }
         Err(error) => {
             eprintln!("wasi-testsuite: {error}");
@@ -72,27 +72,27 @@ fn main() -> ExitCode {
 async fn run(args: &Args) -> Result<Report, Box<dyn Error>> {
     let found = suite::read(&args.folder)?;
     let wasmtime = Wasmtime::find(args.wasmtime.as_deref())?;
-    let ours = Ours::new()?;
+    let node_runtime = NodeRuntime::new()?;
     let mut rows = Vec::new();
     for case in &found.cases {
-        let here = judge(case, ours.run(case).await);
-        let there = match &wasmtime {
-            Some(wasmtime) => Some(judge(case, wasmtime.run(case).await)),
+        let orbweave_outcome = evaluate(case, node_runtime.run(case).await);
+        let wasmtime_outcome = match &wasmtime {
+            Some(wasmtime) => Some(evaluate(case, wasmtime.run(case).await)),
             None => None,
         };
-        rows.push(Row { name: case.name.clone(), orbweave: here, wasmtime: there });
+        rows.push(Row { name: case.name.clone(), orbweave: orbweave_outcome, wasmtime: wasmtime_outcome });
     }
     Ok(Report {
         wasmtime: wasmtime.map(|wasmtime| wasmtime.version),
         programs: rows,
-        left_out: found.left_out,
+        left_out: found.skipped,
     })
 }
 
-/// Compares how a program ended with how it should.
-fn judge(case: &Case, ended: Result<Ended, String>) -> Outcome {
-    let why = match ended {
-        Ok(ended) => case.expected.differs_from(&ended),
+/// Compares a program's result with the expected one.
+fn evaluate(case: &TestCase, result: Result<ProgramResult, String>) -> Outcome {
+    let why = match result {
+        Ok(result) => case.expected.find_mismatch(&result),
         Err(why) => Some(why),
     };
     Outcome { passed: why.is_none(), why }

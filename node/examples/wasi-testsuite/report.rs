@@ -1,20 +1,20 @@
-//! The result, for people and for programs.
+//! The report, as text and as JSON.
 
-use crate::suite::LeftOut;
+use crate::suite::SkippedProgram;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// What came of all programs.
+/// Results of all programs.
 #[derive(Serialize)]
 pub struct Report {
-    /// The version of wasmtime that was compared with.
+    /// Version of wasmtime used for comparison, if any.
     pub wasmtime: Option<String>,
     pub programs: Vec<Row>,
-    pub left_out: Vec<LeftOut>,
+    pub left_out: Vec<SkippedProgram>,
 }
 
-/// One program, here and there.
+/// Results of one program under Orbweave and under wasmtime.
 #[derive(Serialize)]
 pub struct Row {
     pub name: String,
@@ -23,25 +23,25 @@ pub struct Row {
     pub wasmtime: Option<Outcome>,
 }
 
-/// Whether a program did as it should.
+/// Result of running one program under one runtime.
 #[derive(Serialize)]
 pub struct Outcome {
     pub passed: bool,
-    /// What it did otherwise.
+    /// Reason for the failure, if the program did not pass.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub why: Option<String>,
 }
 
 impl Row {
-    fn passed_there(&self) -> Option<bool> {
+    fn passed_under_wasmtime(&self) -> Option<bool> {
         self.wasmtime.as_ref().map(|outcome| outcome.passed)
     }
 }
 
 impl Report {
-    /// Whether all pass that can: those that pass under wasmtime, where that was asked.
-    pub fn is_good(&self) -> bool {
-        self.programs.iter().all(|row| row.orbweave.passed || row.passed_there() == Some(false))
+    /// Returns whether all programs passed, ignoring those that also fail under wasmtime.
+    pub fn is_success(&self) -> bool {
+        self.programs.iter().all(|row| row.orbweave.passed || row.passed_under_wasmtime() == Some(false))
     }
 }
 
@@ -57,12 +57,12 @@ impl fmt::Display for Report {
         writeln!(f, "{:width$}  orbweave  {}", "program", self.wasmtime.as_deref().unwrap_or(""))?;
         for Row { name, orbweave, wasmtime } in &self.programs {
             write!(f, "{name:width$}  {orbweave:8}")?;
-            wasmtime.iter().try_for_each(|there| write!(f, "  {there}"))?;
+            wasmtime.iter().try_for_each(|reference| write!(f, "  {reference}"))?;
             writeln!(f)?;
         }
         for Row { name, orbweave, wasmtime } in &self.programs {
-            let there = wasmtime.iter().map(|there| ("wasmtime", there));
-            for (runtime, outcome) in [("orbweave", orbweave)].into_iter().chain(there) {
+            let reference = wasmtime.iter().map(|reference| ("wasmtime", reference));
+            for (runtime, outcome) in [("orbweave", orbweave)].into_iter().chain(reference) {
                 if let Some(why) = &outcome.why {
                     writeln!(f, "\n{name}, {runtime}: {why}")?;
                 }
@@ -71,20 +71,24 @@ impl fmt::Display for Report {
         let passed = self.programs.iter().filter(|row| row.orbweave.passed).count();
         write!(f, "\n{passed} of {} programs pass", self.programs.len())?;
         if self.wasmtime.is_some() {
-            let there = self.programs.iter().filter(|row| row.passed_there() == Some(true)).count();
-            let differ =
-                self.programs.iter().filter(|row| row.passed_there() != Some(row.orbweave.passed)).count();
-            write!(f, ", {there} under wasmtime; {differ} differ")?;
+            let reference =
+                self.programs.iter().filter(|row| row.passed_under_wasmtime() == Some(true)).count();
+            let differ = self
+                .programs
+                .iter()
+                .filter(|row| row.passed_under_wasmtime() != Some(row.orbweave.passed))
+                .count();
+            write!(f, ", {reference} under wasmtime; {differ} differ")?;
         }
-        let mut left_out = BTreeMap::<_, u32>::new();
+        let mut skipped = BTreeMap::<_, u32>::new();
         for program in &self.left_out {
-            *left_out.entry(program.wants).or_default() += 1;
+            *skipped.entry(program.wants).or_default() += 1;
         }
-        if left_out.is_empty() {
+        if skipped.is_empty() {
             return writeln!(f);
         }
-        let left_out: Vec<_> =
-            left_out.iter().map(|(wants, count)| format!("{count} that want {wants}")).collect();
-        writeln!(f, "; left out: {}", left_out.join(", "))
+        let skipped: Vec<_> =
+            skipped.iter().map(|(wants, count)| format!("{count} that need {wants}")).collect();
+        writeln!(f, "; skipped: {}", skipped.join(", "))
     }
 }

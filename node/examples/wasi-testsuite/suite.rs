@@ -1,76 +1,81 @@
-//! The suite as it lies on the disk: programs, and beside each a file that says what it is given and
-//! what is expected of it. The format is described in the suite's `doc/specification.md`.
+//! Reads the suite from disk. Each program may have a file next to it that specifies its inputs and expected
+//! results. The format is described in the suite's `doc/specification.md`.
 
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::error::Error;
 use std::path::{Path, PathBuf};
 
-/// The proposal that needs no network as long as nothing is sent.
+/// The only proposal that works without a network, provided that no request is sent.
 const HTTP: &str = "http";
 
 /// All programs of the suite.
-pub struct Found {
-    pub cases: Vec<Case>,
-    pub left_out: Vec<LeftOut>,
+pub struct TestSuite {
+    pub cases: Vec<TestCase>,
+    pub skipped: Vec<SkippedProgram>,
 }
 
-/// A program that wants what jobs do not have.
+/// A program that is skipped because it needs a capability that jobs lack.
 #[derive(Serialize)]
-pub struct LeftOut {
+pub struct SkippedProgram {
     pub name: String,
     pub wants: &'static str,
 }
 
-/// A program, what it is given, and what it should do.
-pub struct Case {
+/// A program with its inputs and expected result.
+pub struct TestCase {
     pub name: String,
     pub wasm: PathBuf,
     pub args: Vec<String>,
     pub env: BTreeMap<String, String>,
     pub stdin: String,
     pub proposals: Vec<String>,
-    /// The folder that it finds as `/`, and changes.
+    /// Directory that the program sees as `/` and may modify.
     pub root: Option<PathBuf>,
-    pub expected: Ended,
+    pub expected: ProgramResult,
 }
 
-/// How a core module begins; a component's version is another.
-const CORE_MODULE: &[u8] = b"\0asm\x01\0\0\0";
+/// Magic number and version of a core module. A component has a different version.
+const CORE_MODULE_HEADER: &[u8] = b"\0asm\x01\0\0\0";
 
-impl Case {
-    /// Its bytes, and whether they are a core module, which is a program for preview 1.
+impl TestCase {
+    /// Returns the program's bytes, and whether they are a core module (a WASI preview 1 program).
     pub fn read(&self) -> Result<(Vec<u8>, bool), String> {
         let bytes = std::fs::read(&self.wasm).map_err(|e| e.to_string())?;
-        let is_module = bytes.starts_with(CORE_MODULE);
+        let is_module = bytes.starts_with(CORE_MODULE_HEADER);
         Ok((bytes, is_module))
     }
 }
 
-/// How a program ended; of an expectation, how its outputs begin.
+/// Exit status and output of a program. When used as an expectation, the outputs are prefixes.
 #[derive(Default)]
-pub struct Ended {
+pub struct ProgramResult {
     pub status: i32,
     pub stdout: Vec<u8>,
     pub stderr: Vec<u8>,
 }
 
-impl Ended {
-    /// What is otherwise than this expects.
-    pub fn differs_from(&self, ended: &Self) -> Option<String> {
+impl ProgramResult {
+    /// Describes the first difference between `actual` and this expected result, if there is one.
+    pub fn find_mismatch(&self, actual: &Self) -> Option<String> {
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-        if ended.status != self.status {
-            let said = text(&ended.stderr);
-            return Some(format!("it ended with {}, not {}: {}", ended.status, self.status, said.trim()));
+        if actual.status != self.status {
+            let stderr = text(&actual.stderr);
+            return Some(format!(
+                "exited with status {}, expected {}: {}",
+                actual.status,
+                self.status,
+                stderr.trim()
+            ));
         }
-        let outputs = [(&self.stdout, &ended.stdout, "output"), (&self.stderr, &ended.stderr, "error")];
+        let outputs = [(&self.stdout, &actual.stdout, "output"), (&self.stderr, &actual.stderr, "error")];
         let (expected, got, name) =
             outputs.into_iter().find(|(expected, got, _)| !got.starts_with(expected))?;
-        Some(format!("its standard {name} is {:?}, not {:?}", text(got), text(expected)))
+        Some(format!("standard {name} is {:?}, expected {:?}", text(got), text(expected)))
     }
 }
 
-/// A specification, in either of its two forms.
+/// A program's specification file, in either of the suite's two formats.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct Specification {
@@ -107,7 +112,7 @@ enum Operation {
         #[serde(default)]
         exit_code: i32,
     },
-    /// Requests and connections.
+    /// Any other operation: network requests and connections.
     #[serde(other)]
     Network,
 }
@@ -120,10 +125,10 @@ enum Stream {
     Stderr,
 }
 
-/// All files in a folder, by their paths in it; none for an empty folder.
-pub fn files_in(folder: &Path) -> std::io::Result<BTreeMap<String, Option<Vec<u8>>>> {
+/// Returns the contents of all files under `dir`, by relative path. An empty directory maps to `None`.
+pub fn files_in(dir: &Path) -> std::io::Result<BTreeMap<String, Option<Vec<u8>>>> {
     let mut files = BTreeMap::new();
-    for entry in std::fs::read_dir(folder)? {
+    for entry in std::fs::read_dir(dir)? {
         let (entry, mut is_empty) = (entry?, true);
         let name = entry.file_name().to_string_lossy().into_owned();
         if !entry.file_type()?.is_dir() {
@@ -141,12 +146,12 @@ pub fn files_in(folder: &Path) -> std::io::Result<BTreeMap<String, Option<Vec<u8
     Ok(files)
 }
 
-/// Finds all programs below a folder.
-pub fn read(folder: &Path) -> Result<Found, Box<dyn Error>> {
+/// Finds all programs under `dir` and reads their specifications.
+pub fn read(dir: &Path) -> Result<TestSuite, Box<dyn Error>> {
     let mut files = Vec::new();
-    collect(folder, &mut files).map_err(|e| format!("cannot read {}: {e}", folder.display()))?;
+    collect_wasm_files(dir, &mut files).map_err(|e| format!("cannot read {}: {e}", dir.display()))?;
     files.sort();
-    let mut found = Found { cases: Vec::new(), left_out: Vec::new() };
+    let mut suite = TestSuite { cases: Vec::new(), skipped: Vec::new() };
     for wasm in files {
         let path = wasm.with_extension("json");
         let specification = match std::fs::read(&path) {
@@ -154,24 +159,25 @@ pub fn read(folder: &Path) -> Result<Found, Box<dyn Error>> {
             Err(e) if e.kind() == std::io::ErrorKind::NotFound => Specification::default(),
             Err(e) => return Err(format!("cannot read {}: {e}", path.display()).into()),
         };
-        let name = wasm.strip_prefix(folder).unwrap_or(&wasm).with_extension("").display().to_string();
-        match specification.wants() {
-            Some(wants) => found.left_out.push(LeftOut { name, wants }),
-            None => found.cases.push(specification.case(name, wasm)),
+        let name = wasm.strip_prefix(dir).unwrap_or(&wasm).with_extension("").display().to_string();
+        match specification.missing_capability() {
+            Some(wants) => suite.skipped.push(SkippedProgram { name, wants }),
+            None => suite.cases.push(specification.into_case(name, wasm)),
         }
     }
-    if found.cases.is_empty() {
-        let why = "name a checkout of the suite's branch prod/testsuite-base, which has the programs built";
-        return Err(format!("there is no program in {}: {why}", folder.display()).into());
+    if suite.cases.is_empty() {
+        let hint = "specify a checkout of the suite's branch prod/testsuite-base, which contains the built \
+             programs";
+        return Err(format!("no programs found in {}: {hint}", dir.display()).into());
     }
-    Ok(found)
+    Ok(suite)
 }
 
-fn collect(folder: &Path, files: &mut Vec<PathBuf>) -> std::io::Result<()> {
-    for entry in std::fs::read_dir(folder)? {
+fn collect_wasm_files(dir: &Path, files: &mut Vec<PathBuf>) -> std::io::Result<()> {
+    for entry in std::fs::read_dir(dir)? {
         let entry = entry?;
         if entry.file_type()?.is_dir() {
-            collect(&entry.path(), files)?;
+            collect_wasm_files(&entry.path(), files)?;
         } else if entry.path().extension().is_some_and(|extension| extension == "wasm") {
             files.push(entry.path());
         }
@@ -180,23 +186,23 @@ fn collect(folder: &Path, files: &mut Vec<PathBuf>) -> std::io::Result<()> {
 }
 
 impl Specification {
-    /// What the program wants that a job does not have.
-    fn wants(&self) -> Option<&'static str> {
+    /// Returns the capability that the program needs and a job lacks, if any.
+    fn missing_capability(&self) -> Option<&'static str> {
         let connects = self.operations.iter().any(|operation| matches!(operation, Operation::Network));
         (connects || self.proposals.iter().any(|proposal| proposal != HTTP)).then_some("a network")
     }
 
-    fn case(self, name: String, wasm: PathBuf) -> Case {
-        let folder = wasm.parent().map(Path::to_owned).unwrap_or_default();
-        let mut case = Case {
+    fn into_case(self, name: String, wasm: PathBuf) -> TestCase {
+        let dir = wasm.parent().map(Path::to_owned).unwrap_or_default();
+        let mut case = TestCase {
             name,
             wasm,
-            root: self.root.map(|root| folder.join(root)),
+            root: self.root.map(|root| dir.join(root)),
             args: self.args,
             env: self.env,
             stdin: String::new(),
             proposals: self.proposals,
-            expected: Ended {
+            expected: ProgramResult {
                 status: self.exit_code,
                 stdout: self.stdout.into_bytes(),
                 stderr: self.stderr.into_bytes(),
@@ -206,9 +212,9 @@ impl Specification {
             match operation {
                 Operation::Run { args, env, root } => {
                     (case.args, case.env) = (args, env);
-                    case.root = root.map(|root| folder.join(root));
+                    case.root = root.map(|root| dir.join(root));
                 }
-                // A program reads it when it gets there: it may as well be there from the beginning.
+                // All input can be supplied up front, because the program reads it only when it needs it.
                 Operation::Write { payload } => case.stdin += &payload,
                 Operation::Read { id: Stream::Stdout, payload } => {
                     case.expected.stdout.extend(payload.bytes())

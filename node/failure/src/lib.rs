@@ -1,8 +1,8 @@
-//! A command that failed: what happened, where, and what to do.
+//! The error type of commands: a message, an optional fix and an exit code.
 
 use std::fmt;
 
-/// Why a command did not do what it was asked.
+/// The error returned by a failed command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Failure {
     message: String,
@@ -12,56 +12,57 @@ pub struct Failure {
 }
 
 impl Failure {
-    /// What happened, and where.
+    /// Creates a failure with exit code 1. `message` states what happened and where.
     pub fn new(message: impl fmt::Display) -> Self {
         Self { message: message.to_string(), fix: None, silent: false, code: 1 }
     }
 
-    /// Adds what to do.
+    /// Adds advice on how to fix the failure.
     #[must_use]
     pub fn fix(mut self, fix: impl fmt::Display) -> Self {
         self.fix = Some(fix.to_string());
         self
     }
 
-    /// What happened, and where.
+    /// Returns the error message.
     pub fn message(&self) -> &str {
         &self.message
     }
 
-    /// What to do, where that is known.
+    /// Returns the suggested fix, if there is one.
     pub fn way_out(&self) -> Option<&str> {
         self.fix.as_deref()
     }
 
-    /// Says what it is about, in front.
+    /// Prefixes the message with its subject, as in `SUBJECT: message`.
     #[must_use]
-    pub fn about(self, what: impl fmt::Display) -> Self {
-        Self { message: format!("{what}: {}", self.message), ..self }
+    pub fn about(self, subject: impl fmt::Display) -> Self {
+        Self { message: format!("{subject}: {}", self.message), ..self }
     }
 
-    /// With an exit code of its own.
+    /// Sets the exit code. A silent failure keeps its current code.
     #[must_use]
     pub fn code(self, code: u8) -> Self {
         Self { code: if self.silent { self.code } else { code }, ..self }
     }
 
-    /// Nobody reads any more (`orbweave logs | head`): no error for anybody.
+    /// Creates a silent failure with exit code 0, for when the reader closed the output pipe
+    /// (`orbweave logs | head`).
     pub fn reader_left() -> Self {
         Self::only_code(0)
     }
 
-    /// No failure: the exit code is the answer.
+    /// Creates a silent failure, for commands that report their result only through the exit code.
     pub fn only_code(code: u8) -> Self {
         Self { message: String::new(), fix: None, silent: true, code }
     }
 
-    /// What the process ends with.
+    /// Returns the process exit code.
     pub fn exit_code(&self) -> u8 {
         self.code
     }
 
-    /// Whether there is nothing to say.
+    /// Returns whether the command should exit without printing a message.
     pub fn is_silent(&self) -> bool {
         self.silent
     }

@@ -1,19 +1,19 @@
 //! The task that owns the node.
 
 use crate::clock::{Clock, MeshClock, wall_now};
-use crate::executor::jobs::{JobContext, Lots};
-use crate::executor::leases::{Leases, Running};
+use crate::executor::jobs::{BatchExecutor, JobContext};
+use crate::executor::leases::{ExclusiveInstances, Leases};
 use crate::executor::messaging::Messages;
 use crate::executor::{Executor, ReplicaContext};
 use crate::inbox::{ActorHandle, Message, Publisher, Receivers, Report};
 use crate::ingress::{Routes, Services};
 use crate::journal::{EventLog, Fault};
 use crate::peers;
-use crate::peers::emulation::introduce_members;
+use crate::peers::emulation::register_emulated_members;
 use crate::peers::gate::NodeGate;
 use crate::peers::network::{Network, is_reportable_refusal};
 use crate::peers::sync::SyncStreams;
-use crate::storage::{Progress, Refusal, Writer};
+use crate::storage::{WriteProgress, WriteRefusal, Writer};
 use crate::view;
 use bytes::Bytes;
 use orbweave_core::durability::{ObjectFetch, StoreError, StoreEvent};
@@ -36,15 +36,15 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::{mpsc, oneshot, watch};
 
-/// Inputs that are taken before a waiting timeout is looked at.
-const BURST: usize = 64;
-/// How often links are measured anew.
-const MEASURE: Duration = Duration::from_secs(15);
-/// What a node that leaves has for handing its work over.
-const LEAVE: Duration = Duration::from_millis(2_500);
+/// Maximum number of queued inputs that are handled before a pending timeout is checked.
+const INPUT_BURST_MAX: usize = 64;
+/// Interval at which the round-trip times of links are sampled.
+const RTT_SAMPLE_INTERVAL: Duration = Duration::from_secs(15);
+/// Maximum time for a leaving node to hand over its work.
+const LEAVE_TIMEOUT: Duration = Duration::from_millis(2_500);
 
-/// What the disk has for taking the last writes.
-const LAST_WRITES: Duration = Duration::from_secs(10);
+/// Maximum time to wait for the final disk writes at shutdown.
+const FINAL_WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The parts to which the actor passes the outputs and the state of the core.
 pub struct ActorContext {
@@ -71,76 +71,76 @@ pub enum ActorError {
     Twin(Wall),
 }
 
-/// The node and all that carries out its outputs.
+/// The node, together with the components that execute its outputs.
 pub struct Actor {
     node: Node,
     parts: ActorContext,
     writer: Writer,
-    disk: watch::Receiver<Progress>,
-    reported: u64,
-    /// Why the disk takes no writes, as the node was told.
-    refusal: Option<Refusal>,
+    disk: watch::Receiver<WriteProgress>,
+    last_reported_batch: u64,
+    /// The cause of the disk write failure that was last reported to the node, if any.
+    disk_failure: Option<WriteRefusal>,
     executor: Executor,
-    lots: Lots,
+    batches: BatchExecutor,
     leases: Leases,
     streams: SyncStreams,
-    commands: BTreeMap<CommandId, oneshot::Sender<Result<(), String>>>,
-    /// Operations on data that wait for an answer.
-    operations: BTreeMap<CommandId, oneshot::Sender<Result<Outcome, String>>>,
-    /// The same on stores that replicas share.
-    stores: BTreeMap<CommandId, oneshot::Sender<Result<StoreOutcome, StoreError>>>,
-    /// Messages that are not durable yet.
+    pending_commands: BTreeMap<CommandId, oneshot::Sender<Result<(), String>>>,
+    /// Operations on slot data that await a result.
+    pending_slot_operations: BTreeMap<CommandId, oneshot::Sender<Result<Outcome, String>>>,
+    /// Operations on shared stores that await a result.
+    pending_store_operations: BTreeMap<CommandId, oneshot::Sender<Result<StoreOutcome, StoreError>>>,
+    /// Publishers whose messages are not durable yet.
     publishers: BTreeMap<CommandId, Publisher>,
     messages: Messages,
     command_count: u64,
     clock: Clock,
     routes_changed: bool,
-    documents: usize,
+    trust_document_count: usize,
     store_version: Option<StoreVersion>,
-    leaving: Option<Instant>,
+    leave_deadline: Option<Instant>,
 }
 
 impl Actor {
-    /// Puts the parts together.
+    /// Creates the actor and starts the thread that enforces lease expiry.
     pub fn new(
         node: Node,
         parts: ActorContext,
-        (writer, disk): (Writer, watch::Receiver<Progress>),
+        (writer, disk): (Writer, watch::Receiver<WriteProgress>),
         runtime: Arc<Runtime>,
         (replicas, jobs): (ReplicaContext, JobContext),
         clock: Clock,
     ) -> std::io::Result<Self> {
         let inbox = parts.actor.inbox().clone();
-        let (running, services) = (Running::default(), parts.services.clone());
+        let (running, services) = (ExclusiveInstances::default(), parts.services.clone());
         let messages = Messages::new(parts.actor.clone(), services.clone());
-        let lent = running.clone();
+        let leased = running.clone();
         let end = move |instance| {
             services.remove_service(instance);
-            lent.end(instance)
+            leased.stop(instance)
         };
-        let given = (running.clone(), messages.clone());
+        let shared = (running.clone(), messages.clone());
         Ok(Self {
             node,
             writer,
             leases: Leases::watch(clock, running.clone(), end)?,
             disk,
-            reported: 0,
-            refusal: None,
-            executor: Executor::new(Arc::clone(&runtime), replicas, given),
-            lots: Lots::new(runtime, jobs),
+            last_reported_batch: 0,
+            disk_failure: None,
+            executor: Executor::new(Arc::clone(&runtime), replicas, shared),
+            batches: BatchExecutor::new(runtime, jobs),
             streams: SyncStreams::new(parts.net.clone(), inbox),
-            commands: BTreeMap::new(),
-            operations: BTreeMap::new(),
-            stores: BTreeMap::new(),
+            pending_commands: BTreeMap::new(),
+            pending_slot_operations: BTreeMap::new(),
+            pending_store_operations: BTreeMap::new(),
             publishers: BTreeMap::new(),
             messages,
             command_count: 0,
             parts,
             clock,
             routes_changed: true,
-            documents: 0,
+            trust_document_count: 0,
             store_version: None,
-            leaving: None,
+            leave_deadline: None,
         })
     }
 
@@ -148,20 +148,20 @@ impl Actor {
         Now { mono: self.clock.now(), wall: wall_now() }
     }
 
-    /// Runs until it was told to stop and the node had the time to leave.
-    /// An error is why it ended by itself.
+    /// Runs until a stop is requested and the node has had time to leave. Returns an error if the node
+    /// stopped on its own.
     pub async fn run(
         mut self,
         Receivers { mut inbox, mut reports }: Receivers,
         mut events: mpsc::Receiver<NetEvent>,
     ) -> Result<(), ActorError> {
-        let mut ended = Ok(());
-        self.drain().await;
-        let mut measure = tokio::time::interval(MEASURE);
+        let mut result = Ok(());
+        self.drain_outputs().await;
+        let mut measure = tokio::time::interval(RTT_SAMPLE_INTERVAL);
         measure.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             let mut deadline = tokio::time::Instant::now() + self.clock.until(self.node.next_timeout());
-            if let Some(end) = self.leaving {
+            if let Some(end) = self.leave_deadline {
                 if Instant::now() >= end || self.node.holds_nothing() {
                     break;
                 }
@@ -170,34 +170,34 @@ impl Actor {
             tokio::select! {
                 message = inbox.recv() => {
                     let Some(message) = message else { break };
-                    self.take(message);
+                    self.handle_message(message);
                 }
                 Some(report) = reports.recv() => self.on_report(report),
                 event = events.recv() => {
                     let Some(event) = event else { break };
-                    self.on_net(event);
+                    self.on_net_event(event);
                 }
                 changed = self.disk.changed() => {
                     if changed.is_err() {
-                        ended = Err(ActorError::Disk);
+                        result = Err(ActorError::Disk);
                         break;
                     }
                 }
                 () = tokio::time::sleep_until(deadline) => {}
-                _ = measure.tick() => self.measure(),
+                _ = measure.tick() => self.sample_rtts(),
             }
-            self.report_disk();
-            // What has arrived comes before what is due: an answer that waits unread
-            // would look like silence. But a flood cannot starve a timeout.
-            for _ in 0..BURST {
+            self.report_disk_progress();
+            // Handle queued inputs before timeouts, because an unread response would look like an
+            // unresponsive peer. The burst limit prevents a flood from starving timeouts.
+            for _ in 0..INPUT_BURST_MAX {
                 let Ok(event) = events.try_recv() else { break };
-                self.on_net(event);
+                self.on_net_event(event);
             }
-            for _ in 0..BURST {
+            for _ in 0..INPUT_BURST_MAX {
                 let Ok(message) = inbox.try_recv() else { break };
-                self.take(message);
+                self.handle_message(message);
             }
-            for _ in 0..BURST {
+            for _ in 0..INPUT_BURST_MAX {
                 let Ok(report) = reports.try_recv() else { break };
                 self.on_report(report);
             }
@@ -205,58 +205,58 @@ impl Actor {
             if now.mono >= self.node.next_timeout() {
                 self.node.handle_timeout(now);
             }
-            self.drain().await;
-            if let Some(began) = self.node.twin() {
-                ended = Err(ActorError::Twin(began));
+            self.drain_outputs().await;
+            if let Some(started_at) = self.node.twin() {
+                result = Err(ActorError::Twin(started_at));
                 break;
             }
         }
-        self.lots.stop_all();
+        self.batches.stop_all();
         self.executor.finish().await;
-        // What a disk that hangs has not taken by then was never acknowledged.
-        if tokio::time::timeout(LAST_WRITES, self.writer.finish()).await.is_err() {
-            tracing::error!("the disk does not answer: what was not acknowledged is not written");
+        // Writes that a hung disk has not completed by then were never acknowledged.
+        if tokio::time::timeout(FINAL_WRITE_TIMEOUT, self.writer.finish()).await.is_err() {
+            tracing::error!("the disk is not responding: unacknowledged writes are not persisted");
         }
         self.parts.actor.mark_stopped();
-        ended
+        result
     }
 
-    fn take(&mut self, message: Message) {
+    fn handle_message(&mut self, message: Message) {
         match message {
-            Message::Input(input) => self.input(input),
-            Message::Submit(bytes, answer) => {
+            Message::Input(input) => self.handle_input(input),
+            Message::Submit(bytes, reply) => {
                 self.command_count += 1;
                 let id = CommandId(self.command_count);
-                self.commands.insert(id, answer);
-                self.input(Input::Submit { id, bytes });
+                self.pending_commands.insert(id, reply);
+                self.handle_input(Input::Submit { id, bytes });
             }
-            Message::Data(workload, slot, operation, answer) => {
+            Message::Data(workload, slot, operation, reply) => {
                 self.command_count += 1;
                 let id = CommandId(self.command_count);
-                self.operations.insert(id, answer);
-                self.input(Input::Vault { id, workload, slot, operation });
+                self.pending_slot_operations.insert(id, reply);
+                self.handle_input(Input::Vault { id, workload, slot, operation });
             }
-            Message::Store(operation, answer) => {
+            Message::Store(operation, reply) => {
                 self.command_count += 1;
                 let id = CommandId(self.command_count);
-                self.stores.insert(id, answer);
+                self.pending_store_operations.insert(id, reply);
                 let orbweave_data::Operation { request, holders } = *operation;
                 match holders {
                     Some(holders) => self.node.finish_upload(self.now(), id, request, holders),
-                    None => self.input(Input::Store { id, request: Box::new(request) }),
+                    None => self.handle_input(Input::Store { id, request: Box::new(request) }),
                 }
             }
             Message::Publish(publication, publisher) => {
                 self.command_count += 1;
                 let id = CommandId(self.command_count);
                 self.publishers.insert(id, publisher);
-                self.input(Input::Publish { id, publication });
+                self.handle_input(Input::Publish { id, publication });
             }
-            Message::Ask(question) => question(&self.node),
+            Message::Query(query) => query(&self.node),
             Message::Stop => {
-                if self.leaving.is_none() {
-                    self.leaving = Some(Instant::now() + LEAVE);
-                    self.input(Input::Leave);
+                if self.leave_deadline.is_none() {
+                    self.leave_deadline = Some(Instant::now() + LEAVE_TIMEOUT);
+                    self.handle_input(Input::Leave);
                 }
             }
         }
@@ -266,37 +266,38 @@ impl Actor {
         match report {
             Report::ObjectFetched(id, outcome) => self.node.object_fetched(self.now(), id, outcome),
             Report::Addresses(addresses) => self.node.set_addresses(self.now(), addresses),
-            Report::HeardIndirectly(peer) => self.node.heard_indirectly(self.now(), peer),
+            Report::SeenIndirectly(peer) => self.node.heard_indirectly(self.now(), peer),
         }
     }
 
-    /// Batches have consecutive numbers and are written in order.
-    fn report_disk(&mut self) {
-        let Progress { durable: BatchId(durable), refusal } = self.disk.borrow_and_update().clone();
-        if refusal != self.refusal {
-            self.refusal = refusal;
-            self.parts.disk_fault.set(self.refusal.as_ref().map(|refusal| refusal.why.clone()));
-            self.input(Input::Disk { writes: self.refusal.is_none() });
+    /// Reports disk failures and newly durable write batches to the node. Batches have consecutive numbers
+    /// and are written in order.
+    fn report_disk_progress(&mut self) {
+        let WriteProgress { durable: BatchId(durable), refusal } = self.disk.borrow_and_update().clone();
+        if refusal != self.disk_failure {
+            self.disk_failure = refusal;
+            self.parts.disk_fault.set(self.disk_failure.as_ref().map(|refusal| refusal.reason.clone()));
+            self.handle_input(Input::Disk { writes: self.disk_failure.is_none() });
         }
-        while self.reported < durable {
-            self.reported += 1;
-            self.input(Input::Persisted { batch: BatchId(self.reported) });
+        while self.last_reported_batch < durable {
+            self.last_reported_batch += 1;
+            self.handle_input(Input::Persisted { batch: BatchId(self.last_reported_batch) });
         }
     }
 
-    fn input(&mut self, input: Input) {
+    fn handle_input(&mut self, input: Input) {
         self.node.handle(self.now(), input);
     }
 
-    /// Only the driver knows what is wrong with the disk.
-    fn record(&self, mut event: Event) {
-        if let (EventKind::DiskFailed, Some(refusal)) = (event.kind, &self.refusal) {
-            event = event.because(&*refusal.why);
+    /// Records an event. Adds the cause to a `DiskFailed` event, because only the driver has it.
+    fn record_event(&self, mut event: Event) {
+        if let (EventKind::DiskFailed, Some(refusal)) = (event.kind, &self.disk_failure) {
+            event = event.because(&*refusal.reason);
         }
         self.parts.events.record(event);
     }
 
-    fn on_net(&mut self, event: NetEvent) {
+    fn on_net_event(&mut self, event: NetEvent) {
         let input = match event {
             NetEvent::LinkUp { peer, rtt, .. } => Input::LinkUp { peer, rtt },
             NetEvent::LinkDown { peer } => Input::LinkDown { peer },
@@ -307,10 +308,10 @@ impl Actor {
             NetEvent::Stream { peer, kind: StreamKind::Sync, send, recv } => {
                 return self.streams.accept(peer, send, recv);
             }
-            // The gate takes the others as they arrive.
+            // The gate handles all other stream kinds as they arrive.
             NetEvent::Stream { mut send, .. } => return send.reset(0),
         };
-        self.input(input);
+        self.handle_input(input);
     }
 
     fn on_refused(&self, peer: Option<NodeId>, reason: String) {
@@ -326,14 +327,16 @@ impl Actor {
         }
     }
 
-    fn ask_renewal(&self, peer: NodeId, addresses: Vec<SocketAddr>) {
+    fn request_renewal(&self, peer: NodeId, addresses: Vec<SocketAddr>) {
         let (gate, inbox) = (Arc::clone(&self.parts.gate), self.parts.actor.inbox().clone());
         tokio::spawn(async move {
             match gate.ask_renewal(peer, &addresses).await {
                 Ok(certificate) => {
                     let _ = inbox.send(Message::Input(Input::Certified { certificate })).await;
                 }
-                Err(why) => tracing::info!("node {} does not renew our certificate: {why}", peer.short()),
+                Err(why) => {
+                    tracing::info!("node {} did not renew this node's certificate: {why}", peer.short())
+                }
             }
         });
     }
@@ -346,41 +349,43 @@ impl Actor {
         });
     }
 
-    fn measure(&mut self) {
-        introduce_members(&self.node, &self.parts.net);
+    fn sample_rtts(&mut self) {
+        register_emulated_members(&self.node, &self.parts.net);
         for peer in self.parts.net.peers() {
             if let Some(rtt) = self.parts.net.rtt(peer) {
-                self.input(Input::Rtt { peer, rtt });
+                self.handle_input(Input::Rtt { peer, rtt });
             }
         }
         self.routes_changed = true;
     }
 
-    /// What a workload may use. One that was deleted keeps what it had until its last instance here has ended.
-    fn uses_of(&self, name: &str) -> Option<Uses> {
+    /// Returns the resources that a workload may use. A deleted workload keeps its grants until its last
+    /// local instance has stopped.
+    fn effective_uses(&self, name: &str) -> Option<Uses> {
         let workload = name.parse().ok()?;
-        let ends = || {
+        let is_terminating = || {
             let is_deleted = self.node.workload(&workload).is_some_and(|report| report.spec.deleted);
             is_deleted && self.parts.services.local_service(&workload).is_some()
         };
         match self.node.granted_uses(&workload) {
-            None if ends() => self.parts.providers.uses(name),
+            None if is_terminating() => self.parts.providers.uses(name),
             uses => uses,
         }
     }
 
-    /// Carries out all that the node decided.
-    async fn drain(&mut self) {
-        // Before anything that may take long.
-        for instance in self.leases.ended() {
-            let event = ExecutorEvent::Failed { reason: "its lease was over before the node looked".into() };
-            self.input(Input::Executor { instance, event });
+    /// Executes all pending outputs of the node.
+    async fn drain_outputs(&mut self) {
+        // Handle leases before any potentially slow work.
+        for instance in self.leases.take_stopped() {
+            let event =
+                ExecutorEvent::Failed { reason: "its lease expired before the node could stop it".into() };
+            self.handle_input(Input::Executor { instance, event });
         }
-        self.leases.set(self.node.lent_until());
-        // The gate first: whom a revocation cuts off must not slip back in meanwhile.
+        self.leases.set_deadlines(self.node.lent_until());
+        // Update the gate first, so that a revoked peer cannot reconnect while it is being evicted.
         let documents = self.node.authority().documents().count();
-        if documents != self.documents {
-            self.documents = documents;
+        if documents != self.trust_document_count {
+            self.trust_document_count = documents;
             self.parts.gate.set_authority(self.node.authority().clone());
         }
         let store_version = Some(self.node.store_version());
@@ -396,11 +401,11 @@ impl Actor {
                     self.parts.net.send_datagram(to, Bytes::from(bytes));
                 }
                 Output::Letter { to, bytes } => peers::messages::send(&self.parts.net, to, bytes),
-                Output::RunLot(lot) => self.lots.run(*lot),
-                Output::StopLot { job, lot } => self.lots.stop(job, lot),
+                Output::RunLot(lot) => self.batches.run(*lot),
+                Output::StopLot { job, lot } => self.batches.stop(job, lot),
                 Output::Vault { id, result } => {
-                    if let Some(answer) = self.operations.remove(&id) {
-                        let _ = answer.send(result);
+                    if let Some(reply) = self.pending_slot_operations.remove(&id) {
+                        let _ = reply.send(result);
                     }
                 }
                 Output::Share { hash, with_members } => self.parts.gate.share(hash, with_members),
@@ -414,7 +419,7 @@ impl Actor {
                 Output::Dial { peer, addresses } => {
                     self.parts.net.dial(PeerAddress { node: peer, addresses });
                 }
-                Output::AskRenewal { peer, addresses } => self.ask_renewal(peer, addresses),
+                Output::AskRenewal { peer, addresses } => self.request_renewal(peer, addresses),
                 Output::Evict { peer } => self.parts.net.evict(peer),
                 Output::Fetch { hash, size, providers } => self.executor.fetch(hash, size, providers),
                 Output::Prepare { release } => self.executor.prepare(release),
@@ -428,11 +433,11 @@ impl Actor {
                 }
                 Output::Persist { batch, writes } => self.writer.write(batch, writes),
                 Output::Reply { id, result } => {
-                    if let Some(answer) = self.commands.remove(&id) {
-                        let _ = answer.send(result);
+                    if let Some(reply) = self.pending_commands.remove(&id) {
+                        let _ = reply.send(result);
                     }
                 }
-                Output::Notify(event) => self.record(*event),
+                Output::Notify(event) => self.record_event(*event),
                 Output::RoutesChanged => self.routes_changed = true,
             }
         }
@@ -444,15 +449,15 @@ impl Actor {
                     }
                 }
                 MessageOutput::Deliver(delivery) => self.messages.deliver(*delivery),
-                // It is of this version, and has no others.
+                // The core has the same version as this crate, so there are no other variants.
                 _ => {}
             }
         }
         while let Some(event) = self.node.poll_store_event() {
             match event {
                 StoreEvent::Completed { id, result } => {
-                    if let Some(answer) = self.stores.remove(&id) {
-                        let _ = answer.send(result);
+                    if let Some(reply) = self.pending_store_operations.remove(&id) {
+                        let _ = reply.send(result);
                     }
                 }
                 StoreEvent::FetchObject(fetch) => self.fetch_object(*fetch),
@@ -461,7 +466,7 @@ impl Actor {
         if std::mem::take(&mut self.routes_changed) {
             self.parts.gate.set_components(self.node.components());
             self.parts.routes.set(view::route_table(&self.node));
-            self.parts.providers.review(|name| self.uses_of(name));
+            self.parts.providers.review(|name| self.effective_uses(name));
         }
     }
 }

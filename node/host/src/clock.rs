@@ -1,4 +1,4 @@
-//! The monotonic clock that the node goes by.
+//! The node's monotonic clock.
 
 use orbweave_model::{Mono, Wall};
 use rustix::time::{ClockId, clock_gettime};
@@ -6,34 +6,34 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// The clock that goes on while the machine is suspended, by its name on each platform.
+/// The platform's clock that keeps running while the machine is suspended.
 #[cfg(target_os = "linux")]
 const COUNTS_SUSPEND: ClockId = ClockId::Boottime;
 #[cfg(not(target_os = "linux"))]
 const COUNTS_SUSPEND: ClockId = ClockId::Monotonic;
 
-/// Counts from the start of the process, and on while the machine is suspended: a node that
-/// slept must know for how long, or it takes its wall clock for set and others for alive.
-/// `Instant` stands still meanwhile.
+/// A monotonic clock that counts from the start of the process and, unlike `Instant`, keeps running while the
+/// machine is suspended. Otherwise a resumed node would assume that its wall clock had been changed and that
+/// its peers were still alive.
 #[derive(Debug, Clone, Copy)]
 pub struct Clock {
     started: Duration,
 }
 
 impl Clock {
-    /// A clock that shows zero now.
+    /// Creates a clock that starts at zero.
     pub fn start() -> Self {
         Self { started: since_boot() }
     }
 
-    /// What it shows.
+    /// Returns the current time.
     pub fn now(&self) -> Mono {
-        let passed = since_boot().saturating_sub(self.started);
-        Mono(u64::try_from(passed.as_nanos()).unwrap_or(u64::MAX))
+        let elapsed = since_boot().saturating_sub(self.started);
+        Mono(u64::try_from(elapsed.as_nanos()).unwrap_or(u64::MAX))
     }
 
-    /// How long it is until then. A timer of that length stands still with the machine: it
-    /// fires late, and the node is told the true time then.
+    /// Returns the time remaining until `at`. A timer of that length pauses while the machine is suspended,
+    /// so it fires late; the node then receives the true time.
     pub fn until(&self, at: Mono) -> Duration {
         at.since(self.now())
     }
@@ -41,11 +41,11 @@ impl Clock {
 
 fn since_boot() -> Duration {
     let now = clock_gettime(COUNTS_SUSPEND);
-    // Neither is ever negative on this clock.
+    // Neither field is ever negative on this clock.
     Duration::new(now.tv_sec.unsigned_abs(), u32::try_from(now.tv_nsec).unwrap_or_default())
 }
 
-/// The wall clock of the operating system.
+/// Returns the operating system's wall clock time.
 pub fn wall_now() -> Wall {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     Wall(u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
@@ -69,7 +69,7 @@ impl MeshClock {
 
     /// The node corrected it, a moment ago.
     pub fn set_corrected_wall(&self, wall: Wall) {
-        self.0.clock_offset_ms.store(ahead_of_now(wall), Ordering::Relaxed);
+        self.0.clock_offset_ms.store(offset_from_now_ms(wall), Ordering::Relaxed);
     }
 
     /// The time that peers are told.
@@ -79,12 +79,12 @@ impl MeshClock {
 
     /// The node told it, a moment ago.
     pub fn set_told_wall(&self, wall: Wall) {
-        self.0.told_offset_ms.store(ahead_of_now(wall), Ordering::Relaxed);
+        self.0.told_offset_ms.store(offset_from_now_ms(wall), Ordering::Relaxed);
     }
 }
 
-/// How far a time is ahead of the operating system's clock.
-fn ahead_of_now(wall: Wall) -> i64 {
+/// Returns the number of milliseconds by which `wall` is ahead of the operating system's clock.
+fn offset_from_now_ms(wall: Wall) -> i64 {
     let ahead = i128::from(wall.0) - i128::from(wall_now().0);
     i64::try_from(ahead).unwrap_or(0)
 }
@@ -94,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_clock_begins_at_zero_and_goes_with_that_of_the_machine() {
+    fn clock_starts_at_zero_and_follows_the_system_clock() {
         let before = since_boot();
         let clock = Clock::start();
         let (first, second) = (clock.now(), clock.now());

@@ -1,4 +1,4 @@
-//! What the node's disk has left: a node whose disk is full cannot write down what it promises.
+//! Free disk space checks. A node whose disk is full cannot persist its promises.
 
 use orbweave_api::ApiError;
 use orbweave_input::words;
@@ -8,33 +8,34 @@ use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-/// What is smaller is kept as long as anything can be.
+/// Size below which data is accepted as long as the disk can store anything.
 const SMALL_BYTES: u64 = 1 << 20;
-/// Stores that find no room for their own books take nothing more, so this is left to them.
-const SPARE_BYTES: u64 = 1 << 20;
-/// With less than this a node takes nothing new, and with twice as much it does again.
+/// Space that is always reserved, because a store that cannot write its own metadata rejects all further
+/// writes.
+const RESERVED_BYTES: u64 = 1 << 20;
+/// Free space below which a node stops accepting new work. It resumes at twice this amount.
 const NEW_WORK_BYTES_MIN: u64 = 8 << 20;
-/// With less than this a node does not start.
+/// Minimum free space that a node needs to start.
 const START_BYTES_MIN: u64 = 1 << 20;
 
-/// What a disk has.
+/// The free space and mount state of a file system.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Disk {
-    /// What may still be written.
+    /// Available space in bytes.
     pub free: u64,
-    /// How many files may still be made.
+    /// Number of files that can still be created (free inodes).
     pub files: u64,
-    /// Whether it is mounted to be read alone.
+    /// Whether the file system is mounted read-only.
     pub read_only: bool,
 }
 
-/// Reads that of the disk with this folder.
-pub fn read(folder: &Path) -> io::Result<Disk> {
-    let disk = rustix::fs::statvfs(folder)?;
+/// Returns the statistics of the file system that contains the given directory.
+pub fn read(dir: &Path) -> io::Result<Disk> {
+    let disk = rustix::fs::statvfs(dir)?;
     Ok(Disk {
-        // The same of a file system in memory without a bound.
+        // An in-memory file system without a size limit reports 0 of 0 blocks.
         free: if disk.f_blocks == 0 { u64::MAX } else { disk.f_bavail.saturating_mul(disk.f_frsize) },
-        // Some file systems do not count them, and say 0 of 0.
+        // Some file systems do not count inodes, and report 0 of 0.
         files: if disk.f_files == 0 { u64::MAX } else { disk.f_favail },
         read_only: disk.f_flag.contains(StatVfsMountFlags::RDONLY),
     })
@@ -64,56 +65,57 @@ impl From<SpaceError> for String {
     }
 }
 
-/// Whether so much fits on the disk of a folder, with what a node must have left.
-pub fn room_for(folder: &Path, bytes: u64) -> Result<(), SpaceError> {
-    let spare = if bytes < SMALL_BYTES { SPARE_BYTES } else { DISK_LEFT_BYTES_MIN };
-    fits(folder, bytes, spare)
+/// Checks that `bytes` fit on the directory's disk while leaving the free space that a node requires.
+pub fn check_free_space(dir: &Path, bytes: u64) -> Result<(), SpaceError> {
+    let reserve = if bytes < SMALL_BYTES { RESERVED_BYTES } else { DISK_LEFT_BYTES_MIN };
+    check_fits(dir, bytes, reserve)
 }
 
-/// The same for what a person hands in: it fits if anything is left after it.
-pub fn room_for_upload(folder: &Path, bytes: u64) -> Result<(), SpaceError> {
-    fits(folder, bytes, SPARE_BYTES)
+/// Checks that a user's upload fits on the directory's disk, leaving only the minimal reserve.
+pub fn check_free_space_for_upload(dir: &Path, bytes: u64) -> Result<(), SpaceError> {
+    check_fits(dir, bytes, RESERVED_BYTES)
 }
 
-fn fits(folder: &Path, bytes: u64, spare: u64) -> Result<(), SpaceError> {
-    let free = left(folder)?;
-    if free >= bytes.saturating_add(spare) {
+fn check_fits(dir: &Path, bytes: u64, reserve: u64) -> Result<(), SpaceError> {
+    let free = free_bytes(dir)?;
+    if free >= bytes.saturating_add(reserve) {
         return Ok(());
     }
     Err(SpaceError::Full { bytes, free })
 }
 
-/// Why a node on this disk should take nothing new, if so; `lacked` is what was said last.
-pub fn lacks_room(folder: &Path, lacked: bool) -> Option<String> {
-    let Disk { free, read_only, .. } = read(folder).ok()?;
+/// Returns the reason why a node on this disk should not accept new work, if any. The boolean argument
+/// specifies whether the previous call returned a reason.
+pub fn low_space_reason(dir: &Path, was_low: bool) -> Option<String> {
+    let Disk { free, read_only, .. } = read(dir).ok()?;
     if read_only {
-        return Some(format!("{} is mounted read-only", name(folder)));
+        return Some(format!("{} is mounted read-only", describe_disk(dir)));
     }
-    let least = if lacked { NEW_WORK_BYTES_MIN * 2 } else { NEW_WORK_BYTES_MIN };
-    (free < least).then(|| format!("{} has {} left", name(folder), words::bytes(free)))
+    let minimum = if was_low { NEW_WORK_BYTES_MIN * 2 } else { NEW_WORK_BYTES_MIN };
+    (free < minimum).then(|| format!("{} has {} left", describe_disk(dir), words::bytes(free)))
 }
 
-/// Whether a node can start here: what it must write before it serves anybody has to fit.
-pub fn room_to_start(folder: &Path) -> Result<(), String> {
-    let free = left(folder)?;
+/// Checks that the directory's disk has enough free space for the writes that a node makes at startup.
+pub fn room_to_start(dir: &Path) -> Result<(), String> {
+    let free = free_bytes(dir)?;
     if free >= START_BYTES_MIN {
         return Ok(());
     }
-    let (disk, missing) = (name(folder), words::bytes(START_BYTES_MIN - free));
-    Err(format!("{disk} is full: a node needs {missing} more there; make room, and start it again"))
+    let (disk, missing) = (describe_disk(dir), words::bytes(START_BYTES_MIN - free));
+    Err(format!("{disk} is full: a node needs {missing} more there; free up space, and start it again"))
 }
 
-fn left(folder: &Path) -> Result<u64, SpaceError> {
-    let disk = read(folder).map_err(SpaceError::Unreadable)?;
+fn free_bytes(dir: &Path) -> Result<u64, SpaceError> {
+    let disk = read(dir).map_err(SpaceError::Unreadable)?;
     Ok(disk.free)
 }
 
-/// The disk of a folder by where it is mounted, as `df` names it.
-fn name(folder: &Path) -> String {
-    let device = |path: &Path| path.metadata().ok().map(|about| about.dev());
-    let here = device(folder);
-    let mount = folder.ancestors().take_while(|path| device(path) == here).last();
-    format!("the disk at {}", mount.unwrap_or(folder).display())
+/// Describes a directory's disk by its mount point, as `df` does.
+fn describe_disk(dir: &Path) -> String {
+    let device = |path: &Path| path.metadata().ok().map(|metadata| metadata.dev());
+    let dir_device = device(dir);
+    let mount = dir.ancestors().take_while(|path| device(path) == dir_device).last();
+    format!("the disk at {}", mount.unwrap_or(dir).display())
 }
 
 #[cfg(test)]
@@ -121,19 +123,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_does_not_fit_is_refused_in_words() {
-        let folder = tempfile::tempdir().unwrap();
-        room_for(folder.path(), SMALL_BYTES - 1).unwrap();
-        for refused in [room_for(folder.path(), u64::MAX), room_for_upload(folder.path(), u64::MAX)] {
+    fn data_that_does_not_fit_is_refused_with_a_message() {
+        let dir = tempfile::tempdir().unwrap();
+        check_free_space(dir.path(), SMALL_BYTES - 1).unwrap();
+        for refused in
+            [check_free_space(dir.path(), u64::MAX), check_free_space_for_upload(dir.path(), u64::MAX)]
+        {
             let refused = refused.unwrap_err().to_string();
             assert!(refused.contains("do not fit on the node's disk"), "{refused}");
         }
-        assert_eq!((lacks_room(folder.path(), true), room_to_start(folder.path())), (None, Ok(())));
+        assert_eq!((low_space_reason(dir.path(), true), room_to_start(dir.path())), (None, Ok(())));
     }
 
     #[test]
-    fn a_disk_is_named_by_where_it_is_mounted() {
-        assert_eq!(name(Path::new("/proc/self")), "the disk at /proc");
-        assert_eq!(name(Path::new("/")), "the disk at /");
+    fn disk_is_named_by_its_mount_point() {
+        assert_eq!(describe_disk(Path::new("/proc/self")), "the disk at /proc");
+        assert_eq!(describe_disk(Path::new("/")), "the disk at /");
     }
 }

@@ -15,12 +15,12 @@ use tokio::sync::watch;
 
 pub use crate::ingress::Front;
 
-/// Serves HTTP on a listener until `shutdown` is done; then requests may finish.
+/// Serves HTTP on a listener until `shutdown` completes, then lets in-flight requests finish.
 pub async fn serve(handle: NodeHandle, listener: TcpListener, shutdown: impl Future<Output = ()> + Send) {
     listener::serve(handle, listener, Door::default(), shutdown).await;
 }
 
-/// Serves all ports until the node stops; then requests may finish.
+/// Serves all ingress ports until the node stops, then lets in-flight requests finish.
 pub async fn serve_front(handle: NodeHandle, front: Front) {
     ingress::serve_front(handle.ingress().clone(), front).await;
 }
@@ -36,7 +36,8 @@ pub async fn serve_stream(
     serving::serve_stream(handle, peer, kind, send, recv).await;
 }
 
-/// Calls an exported function at the best live replica, arguments and result in WAVE.
+/// Calls an exported function on the best live replica. The arguments and the result are in WAVE, the text
+/// format for component values.
 pub async fn call(
     handle: &NodeHandle,
     workload: &WorkloadName,
@@ -47,7 +48,7 @@ pub async fn call(
     ingress::call(handle.ingress(), workload, function, wave_args, deadline).await
 }
 
-/// The same with encoded values, as a component that imports the function sends them.
+/// Calls an exported function with binary-encoded values, as sent by a component that imports the function.
 pub async fn call_encoded(
     handle: &NodeHandle,
     workload: &WorkloadName,

@@ -9,27 +9,27 @@ use orbweave_core::{Input, Node};
 use orbweave_model::{MeshId, NodeId, WorkloadName};
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot, watch};
 
-/// Inputs that wait for the node; a driver that outruns it waits in turn.
+/// Capacity of the node's input queue. Senders wait while the queue is full.
 const INBOX: usize = 4_096;
 
-/// A question about the node, answered between two inputs.
-pub type Question = Box<dyn FnOnce(&Node) + Send>;
+/// A read-only query that runs on the node between two inputs.
+pub type NodeQuery = Box<dyn FnOnce(&Node) + Send>;
 
-/// What reaches the node's task.
+/// A message to the task that owns the node.
 pub enum Message {
-    /// An input.
+    /// An input for the sans-IO node.
     Input(Input),
-    /// A record that a person hands in, and where the answer goes.
+    /// A record submitted by a user, and the channel for the result.
     Submit(Vec<u8>, oneshot::Sender<Result<(), String>>),
-    /// An instance asks something of the data of its slot, and where the answer goes.
+    /// An instance's operation on the data of its slot, and the channel for the result.
     Data(WorkloadName, u32, Operation, oneshot::Sender<Result<Outcome, String>>),
-    /// An instance asks something of a store that replicas share, and where the answer goes.
+    /// An instance's operation on a store that replicas share, and the channel for the result.
     Store(Box<orbweave_data::Operation>, oneshot::Sender<Result<StoreOutcome, StoreError>>),
-    /// An instance publishes a message, and waits for what comes of it.
+    /// A message published by an instance, and the publisher that waits for the result.
     Publish(Box<Publication>, Publisher),
-    /// A question.
-    Ask(Question),
-    /// The node shall leave and the task end.
+    /// A read-only query of the node's state.
+    Query(NodeQuery),
+    /// A request to leave the mesh and end the task.
     Stop,
 }
 
@@ -40,8 +40,8 @@ pub enum Report {
     ObjectFetched(u64, FetchOutcome),
     /// This node's addresses changed.
     Addresses(Vec<String>),
-    /// Another member still hears this peer.
-    HeardIndirectly(NodeId),
+    /// Another member still receives traffic from this peer.
+    SeenIndirectly(NodeId),
 }
 
 /// The sender of the actor's messages.
@@ -102,7 +102,7 @@ impl ActorHandle {
         let question = Box::new(move |node: &Node| {
             let _ = answer.send(question(node));
         });
-        self.inbox().send(Message::Ask(question)).await.ok()?;
+        self.inbox().send(Message::Query(question)).await.ok()?;
         answered.await.ok()
     }
 
@@ -147,21 +147,22 @@ impl From<SubmitError> for ApiError {
     }
 }
 
-/// Whoever published waits for this, and has room until it is there.
+/// A pending publish operation. Holds the message's share of the publishing capacity until the result is
+/// sent.
 pub struct Publisher {
-    answer: oneshot::Sender<Result<MessageId, PublishError>>,
-    _room: OwnedSemaphorePermit,
+    reply: oneshot::Sender<Result<MessageId, PublishError>>,
+    _permit: OwnedSemaphorePermit,
 }
 
 impl Publisher {
     /// Holds `room` until the result is sent to `answer`.
     pub fn new(answer: oneshot::Sender<Result<MessageId, PublishError>>, room: OwnedSemaphorePermit) -> Self {
-        Self { answer, _room: room }
+        Self { reply: answer, _permit: room }
     }
 
-    /// What came of it.
+    /// Sends the result to the guest that published the message.
     pub fn answer(self, result: Result<MessageId, PublishError>) {
-        // Nobody waits where the guest has ended.
-        let _ = self.answer.send(result);
+        // The receiver is gone if the guest has exited.
+        let _ = self.reply.send(result);
     }
 }

@@ -2,7 +2,7 @@
 
 use crate::clock::wall_now;
 use crate::inbox::{Inbox, Message};
-use crate::peers::shares::Shares;
+use crate::peers::peer_limits::PeerSemaphores;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use orbweave_core::durability::StoreError;
@@ -15,30 +15,30 @@ use tokio::sync::oneshot;
 
 const STOPPING: &str = "the node is stopping";
 
-/// The node, reached through its inbox.
+/// Gives store drivers access to the node through its inbox.
 #[derive(Clone)]
 pub struct StoreHost(pub Inbox);
 
 impl Host for StoreHost {
     fn inspect(&self, question: Question) -> BoxFuture<'_, ()> {
-        self.0.send(Message::Ask(question)).map(drop).boxed()
+        self.0.send(Message::Query(question)).map(drop).boxed()
     }
 
-    fn operate(&self, operation: Operation) -> BoxFuture<'_, Result<StoreOutcome, StoreError>> {
+    fn execute(&self, operation: Operation) -> BoxFuture<'_, Result<StoreOutcome, StoreError>> {
         async move {
-            let (answer, answered) = oneshot::channel();
-            let sent = self.0.send(Message::Store(Box::new(operation), answer)).await;
+            let (reply_tx, reply_rx) = oneshot::channel();
+            let sent = self.0.send(Message::Store(Box::new(operation), reply_tx)).await;
             sent.map_err(|_| StoreError::NotApplied(STOPPING.to_owned()))?;
-            answered.await.map_err(|_| StoreError::Indeterminate(STOPPING.to_owned()))?
+            reply_rx.await.map_err(|_| StoreError::Indeterminate(STOPPING.to_owned()))?
         }
         .boxed()
     }
 
-    fn wall(&self) -> Wall {
+    fn wall_time(&self) -> Wall {
         wall_now()
     }
 
-    fn upload_id(&self) -> std::io::Result<UploadId> {
+    fn new_upload_id(&self) -> std::io::Result<UploadId> {
         random_bytes().map(UploadId)
     }
 
@@ -47,12 +47,12 @@ impl Host for StoreHost {
     }
 }
 
-/// Concurrent requests of one peer.
-const SERVES_EACH_MAX: usize = 128;
+/// Maximum number of concurrent requests from one peer.
+const REQUESTS_PER_PEER_MAX: usize = 128;
 
-static SHARES: Shares = Shares::new(SERVES_EACH_MAX);
+static PEER_PERMITS: PeerSemaphores = PeerSemaphores::new(REQUESTS_PER_PEER_MAX);
 
 /// Serves a member's request.
 pub async fn serve_objects(stores: Driver, peer: NodeId, send: SendStream, recv: RecvStream) {
-    stores.serve(peer, SHARES.of(peer), send, recv).await;
+    stores.serve(peer, PEER_PERMITS.for_peer(peer), send, recv).await;
 }

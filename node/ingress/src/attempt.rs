@@ -1,5 +1,4 @@
-//! One attempt at one replica, or at a node that passes on to one: in process, or over a
-//! stream to the node.
+//! A single attempt to send a request to a replica or a relay node, either in process or over a stream.
 
 use super::body::{self, BODY_TIME_MAX, BodyError, Held, HoldTime, Holding, IngressBody, ends_with_head};
 use super::failure::CallFailure;
@@ -7,9 +6,9 @@ use super::frame::{
     self, HEAD_BYTES_MAX, HEADERS_ADDED, HEADERS_MAX, Header, RequestHead, ResponseHead, WireFailure,
 };
 use super::mesh::{LocalService, Mesh};
-use super::slow::discarded;
+use super::slow_client::discard_on_drop;
 use super::target::Target;
-use super::traffic::{Outstanding, Traffic};
+use super::traffic::{InFlightGuard, Traffic};
 use bytes::Bytes;
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE, HOST};
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, StatusCode};
@@ -23,125 +22,130 @@ use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::time::{Instant, timeout_at};
 use tokio_util::task::AbortOnDropHandle;
 
-/// The longest answer that is held so that a death in its middle can be repaired;
-/// a longer one is passed on as it comes.
-pub const RESPONSE_HELD_MAX: usize = 4 * 1024 * 1024;
-/// An answer that does not say how long it is may have no end: it is held no longer than
-/// this once it has begun. What was passed on cannot be repaired.
-const OPEN_RESPONSE_HELD_TIME_MAX: Duration = Duration::from_millis(250);
+/// Maximum size of a response that is buffered so that the request can be retried if the node fails midway.
+/// Larger responses are streamed.
+pub const RESPONSE_BUFFER_BYTES_MAX: usize = 4 * 1024 * 1024;
+/// Maximum time to buffer a response without `Content-Length` after its first chunk, since it may never end.
+/// Once streaming has started, the request cannot be retried.
+const UNSIZED_RESPONSE_BUFFER_TIME_MAX: Duration = Duration::from_millis(250);
 
 /// A request without its body.
 #[derive(Debug, Clone)]
 pub struct HttpCall {
-    /// The workload.
+    /// The target workload.
     pub workload: WorkloadName,
-    /// The method.
+    /// The HTTP method.
     pub method: http::Method,
-    /// Path and query.
+    /// The request's path and query.
     pub target: String,
-    /// Host and port as the client named them.
+    /// The host and port as the client specified them.
     pub authority: String,
     /// Whether the client used https.
     pub https: bool,
-    /// The headers, without those that end at this hop.
+    /// The request headers, without hop-by-hop headers.
     pub headers: HeaderMap,
 }
 
-/// Who took the request, before the request is sent.
-pub enum Ready<M: Mesh> {
-    /// It runs here.
+/// A destination that is ready to receive a request.
+pub enum Destination<M: Mesh> {
+    /// A service that runs on this node.
     Local(M::Service),
-    /// A stream to its node is open.
+    /// An open stream to another node.
     Remote(M::Send, M::Recv),
 }
 
-/// Finds the service here, or opens a stream to its node. Nothing has been asked yet.
+/// Looks up the local service, or opens a stream to the target node. Does not send the request.
 pub async fn prepare<M: Mesh>(
     mesh: &M,
     workload: &WorkloadName,
     target: Target,
     kind: StreamKind,
     deadline: Instant,
-) -> Result<Ready<M>, CallFailure> {
+) -> Result<Destination<M>, CallFailure> {
     let node = target.node();
     if node == mesh.id() {
-        return mesh.local(workload).map(Ready::Local).ok_or(CallFailure::NotHere);
+        return mesh.local(workload).map(Destination::Local).ok_or(CallFailure::NotHere);
     }
     match timeout_at(deadline, mesh.open(node, kind)).await {
-        Ok(Ok((send, recv))) => Ok(Ready::Remote(send, recv)),
+        Ok(Ok((send, recv))) => Ok(Destination::Remote(send, recv)),
         Ok(Err(why)) => Err(CallFailure::Unreachable { node, beyond: false, why }),
         Err(_) => {
-            let why = "its link did not open in time".to_owned();
+            let why = "timed out opening the link".to_owned();
             Err(CallFailure::Unreachable { node, beyond: false, why })
         }
     }
 }
 
-/// Asks the one that is ready and reads the head of its answer, which must be there by the
-/// deadline; `hold` reads the body as well, as far as it may be held.
+/// Sends the request and reads the response head, which must arrive by `deadline`. If `buffer` is set, also
+/// buffers the response body within the size and time limits.
 pub async fn run<M: Mesh>(
     mesh: &M,
     call: &HttpCall,
-    ready: Ready<M>,
+    destination: Destination<M>,
     target: Target,
     body: IngressBody,
     deadline: Instant,
-    hold: bool,
+    buffer: bool,
 ) -> Result<Response<IngressBody>, CallFailure> {
-    let begun = Instant::now();
-    let outstanding = mesh.traffic().begin(&call.workload, target);
-    let mut response = match ready {
-        Ready::Local(service) => {
-            let response = local(call, &service, body, deadline).await;
+    let started = Instant::now();
+    let outstanding = mesh.traffic().track_request(&call.workload, target);
+    let mut response = match destination {
+        Destination::Local(service) => {
+            let response = send_local(call, &service, body, deadline).await;
             if response.is_ok() {
-                mesh.traffic().answered_here(&call.workload);
+                mesh.traffic().record_local_response(&call.workload);
             }
             response?
         }
-        // Boxed: every request would copy the room that it takes.
-        Ready::Remote(send, recv) => Box::pin(remote::<M>(call, target, send, recv, body, deadline)).await?,
+        // Boxed, because every request would otherwise copy this large future.
+        Destination::Remote(send, recv) => {
+            Box::pin(send_remote::<M>(call, target, send, recv, body, deadline)).await?
+        }
     };
     if ends_with_head(&call.method, response.status()) {
-        // A node of the first version sends a body all the same, or says that it broke off.
-        drop(discarded(std::mem::replace(response.body_mut(), body::full(Bytes::new())), false));
+        // A node on the first protocol version still sends a body, or reports it as aborted.
+        drop(discard_on_drop(std::mem::replace(response.body_mut(), body::full(Bytes::new())), false));
     }
-    let hold = hold.then(|| hold_time(response.headers(), deadline)).flatten();
-    finish(mesh.traffic(), call, target.node(), response, outstanding, begun, hold).await
+    let buffer = buffer.then(|| response_buffer_time(response.headers(), deadline)).flatten();
+    finish_response(mesh.traffic(), call, target.node(), response, outstanding, started, buffer).await
 }
 
-/// How long an answer is held; not at all if its reader waits for each piece of it.
-fn hold_time(headers: &HeaderMap, deadline: Instant) -> Option<HoldTime> {
-    let says = |name: &str, word: &str| {
+/// Returns how long to buffer a response, or `None` if the client expects each chunk immediately.
+fn response_buffer_time(headers: &HeaderMap, deadline: Instant) -> Option<HoldTime> {
+    let header_starts_with = |name: &str, prefix: &str| {
         let value = headers.get(name).map_or(&[][..], HeaderValue::as_bytes);
-        value.get(..word.len()).is_some_and(|value| value.eq_ignore_ascii_case(word.as_bytes()))
+        value.get(..prefix.len()).is_some_and(|value| value.eq_ignore_ascii_case(prefix.as_bytes()))
     };
-    if says(CONTENT_TYPE.as_str(), "text/event-stream") || says("x-accel-buffering", "no") {
+    if header_starts_with(CONTENT_TYPE.as_str(), "text/event-stream")
+        || header_starts_with("x-accel-buffering", "no")
+    {
         return None;
     }
     let now = Instant::now();
-    let open = !headers.contains_key(CONTENT_LENGTH);
+    let is_unsized = !headers.contains_key(CONTENT_LENGTH);
     Some(HoldTime {
-        // One that is slow still reaches its reader in time.
+        // Use only half of the remaining time, so that a slow response still reaches the client before the
+        // deadline.
         until: now + deadline.saturating_duration_since(now) / 2,
-        after_first: open.then_some(OPEN_RESPONSE_HELD_TIME_MAX),
+        after_first: is_unsized.then_some(UNSIZED_RESPONSE_BUFFER_TIME_MAX),
     })
 }
 
-async fn local<S: LocalService>(
+async fn send_local<S: LocalService>(
     call: &HttpCall,
     service: &S,
     body: IngressBody,
     deadline: Instant,
 ) -> Result<Response<IngressBody>, CallFailure> {
-    let allowed = deadline.saturating_duration_since(Instant::now());
+    let time_left = deadline.saturating_duration_since(Instant::now());
     let request = to_request(call, body)?;
-    match timeout_at(deadline, pin!(service.http(request, allowed))).await {
-        Ok(response) => response.map(strip),
-        Err(_) => Err(CallFailure::DeadlineExceeded(allowed)),
+    match timeout_at(deadline, pin!(service.http(request, time_left))).await {
+        Ok(response) => response.map(strip_response_hop_headers),
+        Err(_) => Err(CallFailure::DeadlineExceeded(time_left)),
     }
 }
 
-async fn remote<M: Mesh>(
+async fn send_remote<M: Mesh>(
     call: &HttpCall,
     target: Target,
     send: M::Send,
@@ -150,22 +154,22 @@ async fn remote<M: Mesh>(
     deadline: Instant,
 ) -> Result<Response<IngressBody>, CallFailure> {
     let node = target.node();
-    let allowed = deadline.saturating_duration_since(Instant::now());
-    let head = to_head(call, &body, allowed, target.relays())?;
-    // A task of its own: the replica may answer before it has read everything.
+    let time_left = deadline.saturating_duration_since(Instant::now());
+    let head = encode_request_head(call, &body, time_left, target.relays())?;
+    // Send from a separate task, because the replica may respond before it has read the whole body.
     let sending = AbortOnDropHandle::new(tokio::spawn(send_request(send, head, body)));
-    let reading = frame::read_head::<ResponseHead, _>("an answer", &mut recv, HEAD_BYTES_MAX);
+    let reading = frame::read_head::<ResponseHead, _>("a response", &mut recv, HEAD_BYTES_MAX);
     let head = match timeout_at(deadline, reading).await {
         Ok(Ok(head)) => head,
         Ok(Err(e)) => return Err(CallFailure::Broken { node, why: e.to_string() }),
-        Err(_) => return Err(CallFailure::DeadlineExceeded(allowed)),
+        Err(_) => return Err(CallFailure::DeadlineExceeded(time_left)),
     };
     if let Some(failure) = head.failure {
-        return Err(CallFailure::from_wire(node, failure.code, failure.text, allowed));
+        return Err(CallFailure::from_wire(node, failure.code, failure.text, time_left));
     }
-    // The deadline is for the answer to begin; its end is up to the guest's own time.
+    // The deadline applies to the response head. The body is limited by the guest's own timeout.
     let body = body::guarded(body::from_stream(recv, Instant::now() + BODY_TIME_MAX), sending);
-    from_head(head, body).map_err(|error| CallFailure::Broken { node, why: error.to_string() })
+    response_from_head(head, body).map_err(|error| CallFailure::Broken { node, why: error.to_string() })
 }
 
 async fn send_request<W: AsyncWrite + Unpin>(
@@ -174,15 +178,15 @@ async fn send_request<W: AsyncWrite + Unpin>(
     mut body: IngressBody,
 ) -> Result<(), BodyError> {
     send.write_all(&head).await?;
-    while let Some(piece) = body.frame().await {
-        match piece {
-            Ok(piece) => {
-                if let Some(bytes) = piece.data_ref() {
+    while let Some(body_frame) = body.frame().await {
+        match body_frame {
+            Ok(body_frame) => {
+                if let Some(bytes) = body_frame.data_ref() {
                     frame::write_chunk(&mut send, bytes).await?;
                 }
             }
             Err(e) => {
-                let why = if e.is::<LengthLimitError>() { body::too_long() } else { e.to_string() };
+                let why = if e.is::<LengthLimitError>() { body::too_long_message() } else { e.to_string() };
                 let (code, text) = CallFailure::BadRequest(why).to_wire();
                 frame::abort_body(&mut send, &WireFailure { code, text }).await?;
                 return Err(e);
@@ -192,21 +196,25 @@ async fn send_request<W: AsyncWrite + Unpin>(
     Ok(frame::close_body(&mut send, true).await?)
 }
 
-async fn finish(
+async fn finish_response(
     traffic: &Arc<Traffic>,
     call: &HttpCall,
     node: NodeId,
     response: Response<IngressBody>,
-    outstanding: Outstanding,
-    begun: Instant,
-    hold: Option<HoldTime>,
+    outstanding: InFlightGuard,
+    started: Instant,
+    buffer_time: Option<HoldTime>,
 ) -> Result<Response<IngressBody>, CallFailure> {
     let (parts, body) = response.into_parts();
-    let held = match hold {
-        Some(_) => Held::new(traffic.held.clone(), RESPONSE_HELD_MAX).collect_for(body, hold).await,
+    let buffered = match buffer_time {
+        Some(_) => {
+            Held::new(traffic.buffer_budget_kib.clone(), RESPONSE_BUFFER_BYTES_MAX)
+                .collect_for(body, buffer_time)
+                .await
+        }
         None => Ok(Holding::NoRoom(body)),
     };
-    let body = match held {
+    let body = match buffered {
         Ok(Holding::Whole(bytes, permit)) => body::guarded(body::full(bytes), permit),
         Ok(Holding::NoRoom(body) | Holding::TooLong(body)) => body::guarded(body, outstanding),
         Err(broken) => {
@@ -214,16 +222,16 @@ async fn finish(
             if failure.worth_repeating() {
                 return Err(failure);
             }
-            // The guest failed, and would anywhere: its reader gets what there is.
+            // The guest failed and would fail on any node, so send the client the partial response.
             broken.into_body()
         }
     };
-    traffic.took(&call.workload, begun.elapsed());
-    traffic.trust_again(node);
+    traffic.record_latency(&call.workload, started.elapsed());
+    traffic.mark_healthy(node);
     Ok(Response::from_parts(parts, body))
 }
 
-/// Headers that end at this hop (RFC 9110, section 7.6.1).
+/// Hop-by-hop headers (RFC 9110, section 7.6.1).
 const HOP_BY_HOP: [&str; 8] = [
     "connection",
     "keep-alive",
@@ -235,9 +243,9 @@ const HOP_BY_HOP: [&str; 8] = [
     "upgrade",
 ];
 
-/// Takes away what ends at this hop, and what `connection` names.
+/// Removes the hop-by-hop headers and any headers listed in `connection`.
 pub fn strip_hop_headers(headers: &mut HeaderMap) {
-    // Most messages have none, and one look at each name is cheaper than a search for each of these.
+    // Most messages have no such headers, and one scan of the names is cheaper than a lookup for each.
     if !headers.keys().any(|name| HOP_BY_HOP.contains(&name.as_str())) {
         return;
     }
@@ -256,15 +264,15 @@ pub fn strip_hop_headers(headers: &mut HeaderMap) {
     }
 }
 
-fn strip(mut response: Response<IngressBody>) -> Response<IngressBody> {
+fn strip_response_hop_headers(mut response: Response<IngressBody>) -> Response<IngressBody> {
     strip_hop_headers(response.headers_mut());
     response
 }
 
-fn to_head(
+fn encode_request_head(
     call: &HttpCall,
     body: &IngressBody,
-    allowed: Duration,
+    time_left: Duration,
     relays: Option<u8>,
 ) -> Result<Vec<u8>, CallFailure> {
     let head = RequestHead {
@@ -273,7 +281,7 @@ fn to_head(
         target: call.target.clone(),
         authority: call.authority.clone(),
         headers: wire_headers(&call.headers),
-        deadline_ms: u64::try_from(allowed.as_millis()).unwrap_or(u64::MAX),
+        deadline_ms: u64::try_from(time_left.as_millis()).unwrap_or(u64::MAX),
         body_bytes: hyper::body::Body::size_hint(body).exact(),
         relays,
         https: call.https.then_some(true),
@@ -282,7 +290,7 @@ fn to_head(
         .ok_or_else(|| CallFailure::BadRequest(format!("the headers are longer than {HEAD_BYTES_MAX} bytes")))
 }
 
-/// Headers as they travel.
+/// Converts headers to their wire format.
 pub fn wire_headers(headers: &HeaderMap) -> Vec<Header> {
     headers
         .iter()
@@ -295,19 +303,19 @@ pub fn wire_headers(headers: &HeaderMap) -> Vec<Header> {
 pub enum HeadError {
     #[error("more than {} headers", HEADERS_MAX + HEADERS_ADDED)]
     TooManyHeaders,
-    #[error("a header's name is not well formed")]
+    #[error("invalid header name")]
     HeaderName,
-    #[error("the value of the header {name} is not well formed")]
+    #[error("invalid value for the header {name}")]
     HeaderValue { name: HeaderName },
-    #[error("the answer has neither status nor failure")]
+    #[error("the response has neither a status nor a failure")]
     NoStatus,
-    #[error("{status} is no HTTP status")]
+    #[error("{status} is not a valid HTTP status")]
     InvalidStatus { status: u16 },
-    #[error("{status} is no final status")]
+    #[error("{status} is not a final HTTP status")]
     InformationalStatus { status: StatusCode },
 }
 
-/// Headers as they came from a peer.
+/// Validates and converts headers received from a peer, removing hop-by-hop headers.
 pub fn from_wire_headers(headers: Vec<Header>) -> Result<HeaderMap, HeadError> {
     if headers.len() > HEADERS_MAX + HEADERS_ADDED {
         return Err(HeadError::TooManyHeaders);
@@ -323,7 +331,7 @@ pub fn from_wire_headers(headers: Vec<Header>) -> Result<HeaderMap, HeadError> {
     Ok(map)
 }
 
-fn from_head(head: ResponseHead, body: IngressBody) -> Result<Response<IngressBody>, HeadError> {
+fn response_from_head(head: ResponseHead, body: IngressBody) -> Result<Response<IngressBody>, HeadError> {
     let status = head.status.ok_or(HeadError::NoStatus)?;
     let status = StatusCode::from_u16(status).map_err(|_| HeadError::InvalidStatus { status })?;
     if status.is_informational() {
@@ -335,10 +343,9 @@ fn from_head(head: ResponseHead, body: IngressBody) -> Result<Response<IngressBo
     Ok(response)
 }
 
-/// The request as the guest gets it: absolute, with its host.
+/// Builds the request for the guest, with an absolute URI and a `Host` header.
 pub fn to_request(call: &HttpCall, body: IngressBody) -> Result<Request<IngressBody>, CallFailure> {
-    let bad =
-        |e: &dyn std::fmt::Display| CallFailure::BadRequest(format!("the request is not well formed: {e}"));
+    let bad = |e: &dyn std::fmt::Display| CallFailure::BadRequest(format!("malformed request: {e}"));
     let uri = http::Uri::builder()
         .scheme(if call.https { "https" } else { "http" })
         .authority(call.authority.as_str())

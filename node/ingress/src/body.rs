@@ -1,4 +1,4 @@
-//! Bodies: passed on as they come, or held within a budget so that they can be repeated.
+//! HTTP bodies that are either streamed, or buffered within a memory budget so that a request can be retried.
 
 use bytes::{Bytes, BytesMut};
 use http::header::CONTENT_LENGTH;
@@ -17,23 +17,23 @@ use tokio::time::{Instant, timeout_at};
 
 use super::frame;
 
-/// Why a body broke off.
+/// An error that occurred while reading a body.
 pub type BodyError = Box<dyn std::error::Error + Send + Sync>;
-/// A body of a request or an answer on its way.
+/// The body of a request or response.
 pub type IngressBody = UnsyncBoxBody<Bytes, BodyError>;
 
-/// What hyper gets of a body at once: it queues a piece whole, and drops a body that has ended with
-/// all that counts it, long before a slow reader has it.
-const PIECE_BYTES_MAX: usize = 64 * 1024;
+/// Maximum size of a chunk passed to hyper. hyper queues each chunk whole and then drops a finished body,
+/// which would release the body's permits long before a slow client has read it.
+const FRAME_BYTES_MAX: usize = 64 * 1024;
 
-/// A body that is all here.
+/// Creates a body from bytes in memory.
 pub fn full(bytes: impl Into<Bytes>) -> IngressBody {
-    Pieces(bytes.into()).boxed_unsync()
+    InMemoryBody(bytes.into()).boxed_unsync()
 }
 
-struct Pieces(Bytes);
+struct InMemoryBody(Bytes);
 
-impl Body for Pieces {
+impl Body for InMemoryBody {
     type Data = Bytes;
     type Error = BodyError;
 
@@ -41,7 +41,7 @@ impl Body for Pieces {
         mut self: Pin<&mut Self>,
         _: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
-        let length = self.0.len().min(PIECE_BYTES_MAX);
+        let length = self.0.len().min(FRAME_BYTES_MAX);
         Poll::Ready((length > 0).then(|| Ok(Frame::data(self.0.split_to(length)))))
     }
 
@@ -54,16 +54,17 @@ impl Body for Pieces {
     }
 }
 
-/// A body that keeps `guard` until it is done or dropped. Where it breaks off, its reader
-/// hears of it a turn later than of what came before: hyper ends a connection at once, and
-/// would not send what it has, be it the head of the answer.
+/// Wraps a body so that `guard` is held until the body is finished or dropped.
+///
+/// An error is delayed by one poll. hyper closes the connection immediately on an error, and would otherwise
+/// discard the output that it has buffered, even the response head.
 pub fn guarded(body: IngressBody, guard: impl Send + Unpin + 'static) -> IngressBody {
-    Guarded { body, broken: None, _guard: guard }.boxed_unsync()
+    Guarded { body, pending_error: None, _guard: guard }.boxed_unsync()
 }
 
 struct Guarded<G> {
     body: IngressBody,
-    broken: Option<BodyError>,
+    pending_error: Option<BodyError>,
     _guard: G,
 }
 
@@ -75,12 +76,12 @@ impl<G: Unpin> Body for Guarded<G> {
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
-        if let Some(error) = self.broken.take() {
+        if let Some(error) = self.pending_error.take() {
             return Poll::Ready(Some(Err(error)));
         }
         match ready!(Pin::new(&mut self.body).poll_frame(cx)) {
             Some(Err(error)) => {
-                self.broken = Some(error);
+                self.pending_error = Some(error);
                 cx.waker().wake_by_ref();
                 Poll::Pending
             }
@@ -89,7 +90,7 @@ impl<G: Unpin> Body for Guarded<G> {
     }
 
     fn is_end_stream(&self) -> bool {
-        self.broken.is_none() && self.body.is_end_stream()
+        self.pending_error.is_none() && self.body.is_end_stream()
     }
 
     fn size_hint(&self) -> SizeHint {
@@ -97,25 +98,25 @@ impl<G: Unpin> Body for Guarded<G> {
     }
 }
 
-/// A body is given up after this time, whoever sends it: no call lasts longer.
+/// Maximum time to receive a body from any sender. No call lasts longer.
 pub const BODY_TIME_MAX: Duration = Duration::from_secs(3_600);
 
-/// The body that arrives on a stream. Not one piece of it may come after `deadline`.
+/// Creates a body that reads chunks from a stream. The body fails if it is not complete by `deadline`.
 pub fn from_stream<R>(recv: R, deadline: Instant) -> IngressBody
 where
     R: AsyncRead + Unpin + Send + 'static,
 {
-    let pieces = futures::stream::try_unfold(recv, move |mut recv| async move {
-        let piece = match timeout_at(deadline, frame::read_chunk(&mut recv)).await {
-            Ok(piece) => piece?,
+    let chunks = futures::stream::try_unfold(recv, move |mut recv| async move {
+        let chunk = match timeout_at(deadline, frame::read_chunk(&mut recv)).await {
+            Ok(chunk) => chunk?,
             Err(_) => return Err(BodyError::from(io::Error::from(io::ErrorKind::TimedOut))),
         };
-        Ok(piece.map(|bytes| (Frame::data(Bytes::from(bytes)), recv)))
+        Ok(chunk.map(|bytes| (Frame::data(Bytes::from(bytes)), recv)))
     });
-    StreamBody::new(pieces).boxed_unsync()
+    StreamBody::new(chunks).boxed_unsync()
 }
 
-/// A body of at most `max` bytes, and what is done when it turns out to be longer.
+/// Limits a body to `max` bytes. Also returns a future that completes if the limit is exceeded.
 pub fn limited(body: IngressBody, max: usize) -> (IngressBody, impl Future<Output = ()>) {
     let (sender, exceeded) = oneshot::channel();
     let mut sender = Some(sender);
@@ -125,7 +126,7 @@ pub fn limited(body: IngressBody, max: usize) -> (IngressBody, impl Future<Outpu
         }
         error
     });
-    // A body that ends within its length says nothing, for ever.
+    // If the body ends within the limit, the future never completes.
     let exceeded = async move {
         if exceeded.await.is_err() {
             std::future::pending().await
@@ -134,19 +135,19 @@ pub fn limited(body: IngressBody, max: usize) -> (IngressBody, impl Future<Outpu
     (body.boxed_unsync(), exceeded)
 }
 
-/// What is said of a request whose body is too long.
-pub(super) fn too_long() -> String {
-    format!("a body has at most {} bytes", orbweave_model::limit::BODY_BYTES_MAX)
+/// Returns the error message for a request body that exceeds the size limit.
+pub(super) fn too_long_message() -> String {
+    format!("the body exceeds the limit of {} bytes", orbweave_model::limit::BODY_BYTES_MAX)
 }
 
-/// Whether an answer to such a request, with such a status, ends with its head (RFC 9110,
-/// section 6.4.1). Its `content-length` then says how long the body would be.
+/// Returns whether a response to this method with this status has no body (RFC 9110, section 6.4.1). Its
+/// `content-length` then gives the length that the body would have had.
 pub fn ends_with_head(method: &Method, status: StatusCode) -> bool {
     *method == Method::HEAD || matches!(status, StatusCode::NO_CONTENT | StatusCode::NOT_MODIFIED)
 }
 
-/// An answer as hyper must get it for HTTP/1: with a body that it takes for empty, it would
-/// drop the `content-length` that 304 has from the answer to GET.
+/// Preserves the `content-length` of a bodiless HTTP/1 response, such as a 304. hyper would remove the header
+/// if it knew that the body is empty.
 pub fn with_its_length(response: Response<IngressBody>) -> Response<IngressBody> {
     let has_length = response.headers().contains_key(CONTENT_LENGTH);
     if !has_length || !ends_with_head(&Method::GET, response.status()) {
@@ -155,61 +156,61 @@ pub fn with_its_length(response: Response<IngressBody>) -> Response<IngressBody>
     response.map(|body| guarded(StreamBody::new(futures::stream::empty()).boxed_unsync(), body))
 }
 
-/// Bytes under a shared budget: held only as long as the budget has room.
+/// A body buffer that takes its memory from a shared budget.
 pub struct Held {
     bytes: BytesMut,
     permit: Option<OwnedSemaphorePermit>,
     budget_kib: Arc<Semaphore>,
-    room: usize,
-    max: usize,
+    reserved_bytes: usize,
+    max_bytes: usize,
 }
 
-/// What became of holding a body.
+/// The outcome of buffering a body.
 pub enum Holding {
-    /// It is all here; the permit gives its share of the budget back.
+    /// The body is fully buffered. Dropping the permit returns its memory to the budget.
     Whole(Bytes, Option<OwnedSemaphorePermit>),
-    /// The budget or the time is used up: the body still has all of it.
+    /// The memory budget or the time ran out. The returned body still yields all of the data.
     NoRoom(IngressBody),
-    /// It is longer than allowed: the same.
+    /// The body exceeds the size limit. The returned body still yields all of the data.
     TooLong(IngressBody),
 }
 
-/// How long a body is held in the hope of its end.
+/// Time limits for buffering a body.
 #[derive(Debug, Clone, Copy)]
 pub struct HoldTime {
-    /// Not longer than this.
+    /// The time at which buffering stops.
     pub until: Instant,
-    /// Nor longer than this after its first piece, where somebody may wait for that.
+    /// Maximum time to keep buffering after the first chunk, in case the client is waiting for that chunk.
     pub after_first: Option<Duration>,
 }
 
-/// A body that broke off while it was held.
+/// An error that occurred while buffering a body, with the data read so far.
 pub struct HeldBroken {
-    /// Why.
+    /// The error that the body returned.
     pub error: BodyError,
-    read: Bytes,
+    buffered: Bytes,
 }
 
 impl HeldBroken {
-    /// What there is of it, then the error.
+    /// Returns a body that yields the buffered data and then the error.
     pub fn into_body(self) -> IngressBody {
-        let pieces = [Ok(Frame::data(self.read)), Err(self.error)];
-        StreamBody::new(futures::stream::iter(pieces)).boxed_unsync()
+        let chunks = [Ok(Frame::data(self.buffered)), Err(self.error)];
+        StreamBody::new(futures::stream::iter(chunks)).boxed_unsync()
     }
 }
 
 impl Held {
-    /// Nothing yet, at most `max` bytes.
+    /// Creates an empty buffer for at most `max` bytes.
     pub fn new(budget_kib: Arc<Semaphore>, max: usize) -> Self {
-        Self { bytes: BytesMut::new(), permit: None, budget_kib, room: 0, max }
+        Self { bytes: BytesMut::new(), permit: None, budget_kib, reserved_bytes: 0, max_bytes: max }
     }
 
-    /// Reads a body to its end while there is room.
+    /// Buffers a body until it ends, exceeds the size limit or exhausts the budget.
     pub async fn collect(self, body: IngressBody) -> Result<Holding, BodyError> {
         self.collect_for(body, None).await.map_err(|broken| broken.error)
     }
 
-    /// Reads a body to its end while there is room and time.
+    /// Buffers a body until it ends, exceeds the size limit, or exhausts the budget or `time`.
     pub async fn collect_for(
         mut self,
         mut body: IngressBody,
@@ -222,16 +223,16 @@ impl Held {
             };
             let data = match frame {
                 Ok(None) => return Ok(Holding::Whole(self.bytes.freeze(), self.permit)),
-                Ok(Some(Err(error))) => return Err(HeldBroken { error, read: self.bytes.freeze() }),
-                // Trailers end here: nothing in the mesh reads them.
+                Ok(Some(Err(error))) => return Err(HeldBroken { error, buffered: self.bytes.freeze() }),
+                // Discard trailers, which the mesh does not use.
                 Ok(Some(Ok(frame))) => frame.into_data().unwrap_or_default(),
-                Err(_) => return Ok(Holding::NoRoom(self.pass_on(Bytes::new(), body))),
+                Err(_) => return Ok(Holding::NoRoom(self.into_streaming_body(Bytes::new(), body))),
             };
-            if self.bytes.len().saturating_add(data.len()) > self.max {
-                return Ok(Holding::TooLong(self.pass_on(data, body)));
+            if self.bytes.len().saturating_add(data.len()) > self.max_bytes {
+                return Ok(Holding::TooLong(self.into_streaming_body(data, body)));
             }
-            if !self.push(&data) {
-                return Ok(Holding::NoRoom(self.pass_on(data, body)));
+            if !self.try_push(&data) {
+                return Ok(Holding::NoRoom(self.into_streaming_body(data, body)));
             }
             if let Some(HoldTime { until, after_first }) = &mut time
                 && let Some(span) = after_first.take()
@@ -241,10 +242,10 @@ impl Held {
         }
     }
 
-    fn push(&mut self, data: &[u8]) -> bool {
+    fn try_push(&mut self, data: &[u8]) -> bool {
         let length = self.bytes.len() + data.len();
-        while self.room < length {
-            let kib = (length - self.room).div_ceil(1024);
+        while self.reserved_bytes < length {
+            let kib = (length - self.reserved_bytes).div_ceil(1024);
             let Some(more) = u32::try_from(kib)
                 .ok()
                 .and_then(|kib| self.budget_kib.clone().try_acquire_many_owned(kib).ok())
@@ -255,27 +256,27 @@ impl Held {
                 Some(permit) => permit.merge(more),
                 None => self.permit = Some(more),
             }
-            self.room += kib * 1024;
+            self.reserved_bytes += kib * 1024;
         }
         self.bytes.extend_from_slice(data);
         true
     }
 
-    /// What was read already, then the rest. The share of the budget goes back as soon as
-    /// what was held is passed on: the rest may take long.
-    fn pass_on(self, next: Bytes, rest: IngressBody) -> IngressBody {
+    /// Returns a body that yields the buffered data, `next` and then `rest`. The memory returns to the budget
+    /// as soon as the buffered data is consumed, because the rest may take a long time.
+    fn into_streaming_body(self, next: Bytes, rest: IngressBody) -> IngressBody {
         let Self { bytes, permit, .. } = self;
-        let pieces = futures::stream::try_unfold(
+        let chunks = futures::stream::try_unfold(
             ([bytes.freeze(), next], permit, rest),
-            |(mut read, permit, mut rest)| async move {
-                if let Some(piece) = read.iter_mut().find(|piece| !piece.is_empty()) {
-                    return Ok(Some((Frame::data(std::mem::take(piece)), (read, permit, rest))));
+            |(mut buffered, permit, mut rest)| async move {
+                if let Some(chunk) = buffered.iter_mut().find(|chunk| !chunk.is_empty()) {
+                    return Ok(Some((Frame::data(std::mem::take(chunk)), (buffered, permit, rest))));
                 }
                 drop(permit);
-                Ok(rest.frame().await.transpose()?.map(|frame| (frame, (read, None, rest))))
+                Ok(rest.frame().await.transpose()?.map(|frame| (frame, (buffered, None, rest))))
             },
         );
-        StreamBody::new(pieces).boxed_unsync()
+        StreamBody::new(chunks).boxed_unsync()
     }
 }
 
@@ -284,7 +285,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_body_is_held_within_the_budget_and_its_share_comes_back() {
+    async fn a_body_is_buffered_within_the_budget_and_releases_its_share() {
         let budget = Arc::new(Semaphore::new(4));
         let held = Held::new(budget.clone(), 10_000).collect(full(vec![7; 3_000])).await.unwrap();
         assert_eq!(budget.available_permits(), 1);
@@ -293,22 +294,22 @@ mod tests {
                 assert_eq!(bytes.len(), 3_000);
                 drop(permit);
             }
-            Holding::NoRoom(_) | Holding::TooLong(_) => panic!("there was room"),
+            Holding::NoRoom(_) | Holding::TooLong(_) => panic!("the body should fit"),
         }
         assert_eq!(budget.available_permits(), 4);
     }
 
     #[tokio::test]
-    async fn a_body_that_is_too_long_is_passed_on_whole() {
+    async fn a_body_too_long_to_buffer_is_streamed_completely() {
         for (budget_kib, max, is_too_long) in [(1, 10_000, false), (100, 100, true)] {
             let budget = Arc::new(Semaphore::new(budget_kib));
-            let pieces = (0..4_u8).map(|i| Ok(Frame::data(Bytes::from(vec![i; 600]))));
-            let body = StreamBody::new(futures::stream::iter(pieces.collect::<Vec<_>>())).boxed_unsync();
+            let chunks = (0..4_u8).map(|i| Ok(Frame::data(Bytes::from(vec![i; 600]))));
+            let body = StreamBody::new(futures::stream::iter(chunks.collect::<Vec<_>>())).boxed_unsync();
             let body = match Held::new(budget.clone(), max).collect(body).await.unwrap() {
-                Holding::Whole(..) => panic!("there was no room"),
+                Holding::Whole(..) => panic!("the body should not fit"),
                 Holding::NoRoom(body) if !is_too_long => body,
                 Holding::TooLong(body) if is_too_long => body,
-                _ => panic!("the other bound was passed"),
+                _ => panic!("the wrong limit was exceeded"),
             };
             let bytes = body.collect().await.unwrap().to_bytes();
             assert_eq!(bytes, (0..4_u8).flat_map(|i| vec![i; 600]).collect::<Vec<_>>());
@@ -317,11 +318,11 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_long_body_counts_until_its_last_piece_was_taken() {
+    async fn a_long_body_holds_its_permit_until_the_last_chunk_is_read() {
         let counted = Arc::new(Semaphore::new(1));
         let permit = counted.clone().try_acquire_owned().unwrap();
-        let mut body = guarded(full(vec![7; PIECE_BYTES_MAX + 1]), permit);
-        assert_eq!(body.size_hint().exact(), Some(PIECE_BYTES_MAX as u64 + 1));
+        let mut body = guarded(full(vec![7; FRAME_BYTES_MAX + 1]), permit);
+        assert_eq!(body.size_hint().exact(), Some(FRAME_BYTES_MAX as u64 + 1));
         body.frame().await.unwrap().unwrap();
         assert!(!body.is_end_stream() && counted.available_permits() == 0);
         let last = body.frame().await.unwrap().unwrap().into_data().unwrap();

@@ -1,5 +1,5 @@
-//! The operator's own certificate and its key, as they lie in files: read, and checked so far
-//! that a client can be served with them.
+//! Loads the operator's TLS certificate and private key from files, and checks that they can be used to serve
+//! clients.
 
 use super::validity::Validity;
 use rustls::crypto::CryptoProvider;
@@ -12,76 +12,77 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// A file of certificates or of a key.
+/// Maximum size of a certificate or key file.
 const FILE_BYTES_MAX: u64 = 1024 * 1024;
-/// What everybody on a machine may do with a file.
-const MODE_OF_OTHERS: u32 = 0o007;
+/// The permission bits for users other than the file's owner and group.
+const OTHERS_MODE_MASK: u32 = 0o007;
 
-/// Why a certificate cannot be used. Nothing changed.
+/// An error loading a certificate. The certificate in use, if any, is unaffected.
 #[derive(Debug, thiserror::Error)]
 pub enum CertificateError {
-    /// The operating system refused.
-    #[error("cannot read {}: {source}; the user that runs the node must be able to", path.display())]
+    /// A file could not be read.
+    #[error("cannot read {}: {source}; the user that runs the node needs read access", path.display())]
     Io {
-        /// The file.
+        /// The path of the file.
         path: PathBuf,
-        /// What the operating system says.
+        /// The underlying I/O error.
         source: io::Error,
     },
-    /// What lies there is something else.
+    /// A file has invalid contents.
     #[error("{} {what}", path.display())]
     Content {
-        /// The file.
+        /// The path of the file.
         path: PathBuf,
-        /// What is wrong, and what to do.
+        /// A description of the problem and its fix.
         what: String,
     },
-    /// Everybody on the machine could pose as the service.
-    #[error("the key {} can be read or changed by everybody on this machine (mode {mode:03o}); run: chmod o= {}", path.display(), path.display())]
+    /// The key is accessible to all local users, who could use it to impersonate the service.
+    #[error("the key {} can be read or changed by all users on this machine (mode {mode:03o}); run: chmod o= {}", path.display(), path.display())]
     Exposed {
-        /// The key's file.
+        /// The path of the key file.
         path: PathBuf,
-        /// Its mode.
+        /// The file's permission bits.
         mode: u32,
     },
-    /// They are not of one pair.
-    #[error("the key in {} is not that of the certificate in {}{hint}", key.display(), certificate.display())]
+    /// The key does not match the certificate.
+    #[error("the key in {} does not match the certificate in {}{hint}", key.display(), certificate.display())]
     Mismatch {
-        /// The key's file.
+        /// The path of the key file.
         key: PathBuf,
-        /// The certificate's file.
+        /// The path of the certificate file.
         certificate: PathBuf,
-        /// What may have gone wrong.
+        /// The likely cause, appended to the message.
         hint: &'static str,
     },
 }
 
-/// Where the certificate and its key lie.
+/// The paths of a certificate and its private key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CertificateFiles {
-    /// The certificate, and those between it and a root that clients know.
+    /// The file with the certificate, followed by any intermediate certificates.
     pub certificate: PathBuf,
-    /// Its key; it may be the same file.
+    /// The file with the private key. It may be the same as the certificate file.
     pub key: PathBuf,
 }
 
 /// A certificate with its key.
 #[derive(Debug, Clone)]
 pub struct Certificate {
-    /// As rustls takes it.
+    /// The certificate chain and key, in the form that rustls uses.
     pub pair: Arc<CertifiedKey>,
-    /// When it is good.
+    /// The certificate's validity period.
     pub validity: Validity,
 }
 
 impl CertificateFiles {
-    /// Reads both. That a certificate is over is no error: the caller knows what to do then.
+    /// Reads the certificate and key. An expired certificate is not an error; the caller decides how to
+    /// handle it.
     pub fn read(&self, provider: &CryptoProvider) -> Result<Certificate, CertificateError> {
-        let text = read(&self.certificate, false)?;
+        let text = read_pem_file(&self.certificate, false)?;
         let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&text).collect();
-        let chain = chain.map_err(|e| content(&self.certificate, format!("is not well formed: {e}")))?;
+        let chain = chain.map_err(|e| content_error(&self.certificate, format!("is malformed: {e}")))?;
         let Some(validity) = chain.first().and_then(|first| Validity::of(first)) else {
-            return Err(no_certificate(&self.certificate, &text));
+            return Err(no_certificate_error(&self.certificate, &text));
         };
         let key = self.read_key(provider)?;
         let pair = CertifiedKey::new(chain, key);
@@ -92,21 +93,21 @@ impl CertificateFiles {
                 certificate: self.certificate.clone(),
                 hint: mismatch_hint(&pair),
             }),
-            Err(e) => Err(content(&self.certificate, format!("cannot be served: {e}"))),
+            Err(e) => Err(content_error(&self.certificate, format!("cannot be served: {e}"))),
         }
     }
 
     fn read_key(&self, provider: &CryptoProvider) -> Result<Arc<dyn SigningKey>, CertificateError> {
-        let text = read(&self.key, true)?;
-        let key = PrivateKeyDer::from_pem_slice(&text).map_err(|_| no_key(&self.key, &text))?;
+        let text = read_pem_file(&self.key, true)?;
+        let key = PrivateKeyDer::from_pem_slice(&text).map_err(|_| no_key_error(&self.key, &text))?;
         provider.key_provider.load_private_key(key).map_err(|_| {
-            let what = "holds a key that cannot be used: it must be RSA of 2048 to 8192 bits, ECDSA over P-256 \
-                        or P-384, or Ed25519";
-            content(&self.key, what.to_owned())
+            let problem = "contains an unsupported key: it must be RSA of 2048 to 8192 bits, ECDSA over P-256 or \
+                 P-384, or Ed25519";
+            content_error(&self.key, problem.to_owned())
         })
     }
 
-    /// What tells one state of the files from another.
+    /// Returns a fingerprint of the files' metadata, for detecting changes.
     pub fn stamp(&self) -> Stamp {
         [&self.certificate, &self.key].map(|path| {
             let meta = std::fs::metadata(path).ok()?;
@@ -121,70 +122,74 @@ impl CertificateFiles {
     }
 }
 
-/// Which files lie there, and when each changed last.
+/// The device, inode, size and change time of the certificate file and the key file.
 pub type Stamp = [Option<[u64; 5]>; 2];
 
-fn content(path: &Path, what: String) -> CertificateError {
-    CertificateError::Content { path: path.to_owned(), what }
+fn content_error(path: &Path, problem: String) -> CertificateError {
+    CertificateError::Content { path: path.to_owned(), what: problem }
 }
 
-fn read(path: &Path, secret: bool) -> Result<Vec<u8>, CertificateError> {
+fn read_pem_file(path: &Path, is_secret: bool) -> Result<Vec<u8>, CertificateError> {
     let failed = |source| CertificateError::Io { path: path.to_owned(), source };
     let file = File::open(path).map_err(failed)?;
     let mode = file.metadata().map_err(failed)?.permissions().mode() & 0o777;
-    if secret && mode & MODE_OF_OTHERS != 0 {
+    if is_secret && mode & OTHERS_MODE_MASK != 0 {
         return Err(CertificateError::Exposed { path: path.to_owned(), mode });
     }
     let mut bytes = Vec::new();
     file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes).map_err(failed)?;
     if bytes.len() as u64 > FILE_BYTES_MAX {
-        return Err(content(
-            path,
-            format!("is larger than {FILE_BYTES_MAX} bytes, and cannot be what belongs there"),
-        ));
+        return Err(content_error(path, format!("is invalid: it is larger than {FILE_BYTES_MAX} bytes")));
     }
     Ok(bytes)
 }
 
-/// Why a file holds no certificate, as far as it shows.
-fn no_certificate(path: &Path, text: &[u8]) -> CertificateError {
+/// Builds the error for a file without a PEM certificate, based on the file's apparent format.
+fn no_certificate_error(path: &Path, text: &[u8]) -> CertificateError {
     let file = path.display();
-    let what = match Kind::of(text) {
-        Kind::Pkcs12 => format!(
-            "is a PKCS#12 container; take out what is in it with: openssl pkcs12 -in {file} -nodes -out both.pem"
+    let problem = match FileFormat::detect(text) {
+        FileFormat::Pkcs12 => format!(
+            "is a PKCS#12 container; extract its contents with: openssl pkcs12 -in {file} -nodes -out \
+             both.pem"
         ),
-        Kind::Der => {
+        FileFormat::Der => {
             format!(
-                "is in DER; write it as PEM with: openssl x509 -inform der -in {file} -out certificate.pem"
+                "is in DER format; convert it to PEM with: openssl x509 -inform der -in {file} -out \
+                 certificate.pem"
             )
         }
-        Kind::Key | Kind::EncryptedKey => "holds a key and no certificate: that is for --tls-key".to_owned(),
-        Kind::Other => "holds no certificate in PEM: one begins with -----BEGIN CERTIFICATE-----".to_owned(),
-    };
-    content(path, what)
-}
-
-/// Why a file holds no key, as far as it shows.
-fn no_key(path: &Path, text: &[u8]) -> CertificateError {
-    let file = path.display();
-    let what = match Kind::of(text) {
-        Kind::Pkcs12 => return no_certificate(path, text),
-        Kind::EncryptedKey => format!(
-            "holds a key under a passphrase, and nobody is there to type it when the node starts; \
-             write it without one: openssl pkey -in {file} -out plain.key"
-        ),
-        Kind::Der => {
-            format!("is in DER; write it as PEM with: openssl pkey -inform der -in {file} -out plain.key")
+        FileFormat::Key | FileFormat::EncryptedKey => {
+            "contains a key but no certificate: pass it with --tls-key".to_owned()
         }
-        Kind::Key => "holds a private key that is not well formed".to_owned(),
-        Kind::Other => "holds no private key in PEM; name the file that does with --tls-key".to_owned(),
+        FileFormat::Other => "contains no PEM certificate: expected -----BEGIN CERTIFICATE-----".to_owned(),
     };
-    content(path, what)
+    content_error(path, problem)
 }
 
-/// What a file seems to be.
+/// Builds the error for a file without a usable PEM key, based on the file's apparent format.
+fn no_key_error(path: &Path, text: &[u8]) -> CertificateError {
+    let file = path.display();
+    let problem = match FileFormat::detect(text) {
+        FileFormat::Pkcs12 => return no_certificate_error(path, text),
+        FileFormat::EncryptedKey => format!(
+            "contains a key protected by a passphrase, which cannot be entered when the node starts; remove \
+             the passphrase with: openssl pkey -in {file} -out plain.key"
+        ),
+        FileFormat::Der => {
+            format!(
+                "is in DER format; convert it to PEM with: openssl pkey -inform der -in {file} -out \
+                 plain.key"
+            )
+        }
+        FileFormat::Key => "contains a malformed private key".to_owned(),
+        FileFormat::Other => "contains no PEM private key; specify the key file with --tls-key".to_owned(),
+    };
+    content_error(path, problem)
+}
+
+/// The apparent format of a certificate or key file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Kind {
+enum FileFormat {
     Pkcs12,
     Der,
     Key,
@@ -192,13 +197,14 @@ enum Kind {
     Other,
 }
 
-impl Kind {
-    fn of(text: &[u8]) -> Self {
-        let has = |words: &str| text.windows(words.len()).any(|part| part == words.as_bytes());
+impl FileFormat {
+    fn detect(text: &[u8]) -> Self {
+        let has = |marker: &str| text.windows(marker.len()).any(|part| part == marker.as_bytes());
         match text {
-            // A sequence of a length in two bytes that begins with the number 3.
+            // An ASN.1 SEQUENCE with a two-byte length whose first element is the INTEGER 3.
             [0x30, 0x82, _, _, 0x02, 0x01, 0x03, ..] => Self::Pkcs12,
-            // A sequence, by its length or by the number that it begins with; "0" is no more than a text.
+            // An ASN.1 SEQUENCE, recognized by a long-form length or a leading INTEGER. The tag 0x30 alone
+            // could be text that starts with "0".
             [0x30, 0x80..=0x84, ..] | [0x30, _, 0x02, 0x01, ..] => Self::Der,
             _ if has("ENCRYPTED") => Self::EncryptedKey,
             _ if has("PRIVATE KEY-----") => Self::Key,
@@ -207,16 +213,18 @@ impl Kind {
     }
 }
 
-/// The key may fit another certificate of the file: then only the order is wrong.
+/// Returns a hint for a key mismatch. If the key matches another certificate in the file, only the order is
+/// wrong.
 fn mismatch_hint(pair: &CertifiedKey) -> &'static str {
-    let fits = |certificate: &CertificateDer<'static>| {
+    let matches_key = |certificate: &CertificateDer<'static>| {
         CertifiedKey::new(vec![certificate.clone()], pair.key.clone()).keys_match().is_ok()
     };
-    match pair.cert.iter().skip(1).any(fits) {
+    match pair.cert.iter().skip(1).any(matches_key) {
         true => {
-            ", but of another one there: the certificate of the service comes first, then those that vouch for it"
+            ", but matches a later one in that file: put the service's certificate first, followed by its \
+             issuers"
         }
-        false => ": give the two that were made together",
+        false => ": use a certificate and key that were created together",
     }
 }
 
@@ -225,14 +233,14 @@ mod tests {
     use super::*;
     use std::time::SystemTime;
 
-    /// What comes of a certificate and a key from the folder of test files; the key is closed to
-    /// others, as Git cannot keep it.
+    /// Loads copies of a test certificate and key. The copies get the given `mode`, because Git does not
+    /// preserve permissions.
     fn read_copies(certificate: &str, key: &str, mode: u32) -> Result<Certificate, String> {
-        let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/certificates");
+        let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/certificates");
         let copies = tempfile::tempdir().unwrap();
         for name in [certificate, key] {
             let copy = copies.path().join(name);
-            std::fs::copy(folder.join(name), &copy).unwrap();
+            std::fs::copy(dir.join(name), &copy).unwrap();
             std::fs::set_permissions(&copy, std::fs::Permissions::from_mode(mode)).unwrap();
         }
         read_files(copies.path().join(certificate), copies.path().join(key))
@@ -253,7 +261,7 @@ mod tests {
             ("sec1.pem", "sec1.key"),
         ] {
             let read = read_copies(certificate, key, 0o640).unwrap();
-            assert_eq!(read.pair.cert.len(), 2, "the root's comes along");
+            assert_eq!(read.pair.cert.len(), 2, "the chain includes the root certificate");
             assert!(!read.validity.is_over(SystemTime::now()));
         }
         assert!(
@@ -262,52 +270,52 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_served_is_refused_in_words_that_help() {
-        let said = |certificate: &str, key: &str| read_copies(certificate, key, 0o600).unwrap_err();
-        for (certificate, key, words) in [
-            ("service.pem", "encrypted.key", "under a passphrase"),
-            ("pkcs1.pem", "encrypted-pkcs1.key", "under a passphrase"),
-            ("service.pem", "renewed.key", "is not that of the certificate"),
-            ("service.key", "service.pem", "that is for --tls-key"),
-            ("service.pem", "root.pem", "holds no private key"),
-            ("make", "service.key", "no certificate in PEM"),
+    fn unusable_files_are_rejected_with_a_helpful_message() {
+        let error = |certificate: &str, key: &str| read_copies(certificate, key, 0o600).unwrap_err();
+        for (certificate, key, expected) in [
+            ("service.pem", "encrypted.key", "protected by a passphrase"),
+            ("pkcs1.pem", "encrypted-pkcs1.key", "protected by a passphrase"),
+            ("service.pem", "renewed.key", "does not match the certificate"),
+            ("service.key", "service.pem", "pass it with --tls-key"),
+            ("service.pem", "root.pem", "contains no PEM private key"),
+            ("make", "service.key", "no PEM certificate"),
         ] {
             assert!(
-                said(certificate, key).contains(words),
+                error(certificate, key).contains(expected),
                 "{certificate} {key}: {}",
-                said(certificate, key)
+                error(certificate, key)
             );
         }
-        let said = read_copies("service.pem", "service.key", 0o644).unwrap_err();
-        assert!(said.contains("mode 644") && said.contains("run: chmod o= /"), "{said}");
-        let said = read_files("/nowhere/a.pem".into(), "/nowhere/a.key".into()).unwrap_err();
-        assert!(said.starts_with("cannot read /nowhere/a.pem: No such file"), "{said}");
+        let error = read_copies("service.pem", "service.key", 0o644).unwrap_err();
+        assert!(error.contains("mode 644") && error.contains("run: chmod o= /"), "{error}");
+        let error = read_files("/nowhere/a.pem".into(), "/nowhere/a.key".into()).unwrap_err();
+        assert!(error.starts_with("cannot read /nowhere/a.pem: No such file"), "{error}");
     }
 
     #[test]
-    fn files_of_another_form_are_named_with_the_way_over() {
-        let folder = tempfile::tempdir().unwrap();
+    fn errors_for_other_formats_explain_how_to_convert_them() {
+        let dir = tempfile::tempdir().unwrap();
         let pem = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/certificates/service.pem");
         let chain: Vec<_> = CertificateDer::pem_file_iter(&pem).unwrap().map(Result::unwrap).collect();
-        let reversed = folder.path().join("reversed.pem");
+        let reversed = dir.path().join("reversed.pem");
         let text = std::fs::read_to_string(&pem).unwrap();
         let (leaf, root) = text.split_at(text.rfind("-----BEGIN").unwrap());
         std::fs::write(&reversed, [root, leaf].concat()).unwrap();
-        let key = folder.path().join("key");
+        let key = dir.path().join("key");
         std::fs::copy(pem.with_extension("key"), &key).unwrap();
         std::fs::set_permissions(&key, std::fs::Permissions::from_mode(0o600)).unwrap();
-        let said = read_files(reversed, key.clone()).unwrap_err();
-        assert!(said.contains("the certificate of the service comes first"), "{said}");
-        for (content, words) in [
+        let error = read_files(reversed, key.clone()).unwrap_err();
+        assert!(error.contains("put the service's certificate first"), "{error}");
+        for (content, expected) in [
             (chain[0].to_vec(), "openssl x509 -inform der -in /"),
             (vec![0x30, 0x82, 9, 9, 2, 1, 3, 0x30], "openssl pkcs12 -in /"),
             (vec![b'a'; FILE_BYTES_MAX as usize + 1], "is larger than"),
-            (Vec::new(), "no certificate in PEM"),
+            (Vec::new(), "no PEM certificate"),
         ] {
-            let file = folder.path().join("other");
+            let file = dir.path().join("other");
             std::fs::write(&file, content).unwrap();
-            let said = read_files(file, key.clone()).unwrap_err();
-            assert!(said.contains(words), "{said}");
+            let error = read_files(file, key.clone()).unwrap_err();
+            assert!(error.contains(expected), "{error}");
         }
     }
 }

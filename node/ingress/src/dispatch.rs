@@ -1,17 +1,17 @@
-//! From a request to an answer: which replica first, when a second, when to give up.
+//! Dispatches a request to replicas, with retries, hedging and a deadline.
 //!
-//! The choice among replicas and the wait before a hedge are decided by
-//! `orbweave_scheduler::balance`, where else to ask by [`Way`]; this drives the attempts.
+//! `orbweave_scheduler::balance` chooses among replicas and sets the hedge delay, and [`Routing`] selects
+//! fallback targets. This module drives the attempts.
 
 use super::attempt::{self, HttpCall, prepare};
 use super::body::{self, IngressBody};
 use super::failure::CallFailure;
-use super::lost::{HELD_FOR_DEAD, held_for_dead};
 use super::mesh::Mesh;
+use super::node_down::{DECLARED_DOWN, wait_until_down};
+use super::routing::{Routing, TriedTargets};
 use super::table::RouteEntry;
 use super::target::Target;
-use super::traffic::{ABSENT_AVOIDED, BROKEN_AVOIDED, Count, HUNG_AVOIDED, TrafficEvent};
-use super::way::{Tried, Way};
+use super::traffic::{ABSENT_AVOID_TIME, BROKEN_AVOID_TIME, HUNG_AVOID_TIME, TrafficCounter, TrafficEvent};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt};
@@ -23,34 +23,34 @@ use std::time::Duration;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, sleep, sleep_until};
 
-/// Attempts of one request, the first included.
+/// Maximum number of attempts per request, including the first.
 pub const ATTEMPTS_MAX: u32 = 8;
-/// How long a request rests when every replica has refused, unless the routes change.
-const RETRY_PAUSE: Duration = Duration::from_millis(100);
+/// Delay before retrying after every replica has failed. A route change ends the delay early.
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// An answer and who gave it.
-pub struct Answer {
-    /// What the guest said.
+/// A response together with the target and attempt that produced it.
+pub struct Dispatched {
+    /// The guest's response.
     pub response: Response<IngressBody>,
-    /// Who was asked.
+    /// The target that the request was sent to.
     pub target: Target,
-    /// Which attempt it was, from 1.
+    /// The number of the successful attempt, starting at 1.
     pub attempt: u32,
 }
 
-/// No answer, after this many attempts.
+/// The error returned when no attempt produced a response.
 #[derive(Debug)]
-pub struct GaveUp {
-    /// What the last attempt came to.
+pub struct DispatchError {
+    /// The failure of the last attempt.
     pub failure: CallFailure,
-    /// How many there were.
+    /// The number of attempts made.
     pub attempts: u32,
 }
 
-impl GaveUp {
-    /// The same of a request that must not be repeated, with what that means.
+impl DispatchError {
+    /// Adds a note to a broken-connection error that the outcome is unknown and the request was not retried.
     #[must_use]
-    pub fn unrepeated(mut self) -> Self {
+    pub fn note_not_retried(mut self) -> Self {
         if let CallFailure::Broken { why, .. } = &mut self.failure {
             why.push_str("; whether the request was carried out is unknown, so it was not sent again");
         }
@@ -58,127 +58,128 @@ impl GaveUp {
     }
 }
 
-/// Sends a request once. Only when the guest certainly did not run, and nothing of the
-/// body is gone, is another replica asked, or the next on the way. When the node that has
-/// it dies, it ends there: nobody can tell whether the guest ran.
-pub async fn once<M: Mesh>(
+/// Sends a request so that a guest runs it at most once. Tries another replica or relay only if the guest
+/// certainly did not run and no part of the body was consumed. Fails if the node handling the request is
+/// declared down, because the guest may have run.
+pub async fn send_at_most_once<M: Mesh>(
     mesh: &M,
     entry: &RouteEntry,
     call: &HttpCall,
     body: IngressBody,
-    way: Way,
+    routing: Routing,
     deadline: Instant,
-) -> Result<Answer, GaveUp> {
+) -> Result<Dispatched, DispatchError> {
     let bodiless = hyper::body::Body::is_end_stream(&body);
     let mut body = Some(body);
-    let mut tried = Tried::default();
-    let mut last = CallFailure::NoReplica(call.workload.clone());
+    let mut tried = TriedTargets::default();
+    let mut last_failure = CallFailure::NoReplica(call.workload.clone());
     for attempt in 1..=ATTEMPTS_MAX {
-        let Some(target) = way.choose(mesh, entry, &tried) else {
-            return Err(GaveUp { failure: last, attempts: attempt - 1 });
+        let Some(target) = routing.choose(mesh, entry, &tried) else {
+            return Err(DispatchError { failure: last_failure, attempts: attempt - 1 });
         };
         tried.insert(target);
         let node = target.node();
-        let ready = prepare(mesh, &call.workload, target, StreamKind::Http, deadline).await;
-        let result = match ready {
+        let destination = prepare(mesh, &call.workload, target, StreamKind::Http, deadline).await;
+        let result = match destination {
             Err(failure) => Err(failure),
-            Ok(ready) => {
+            Ok(destination) => {
                 let body = body.take().unwrap_or_else(|| body::full(Bytes::new()));
-                let asked = attempt::run(mesh, call, ready, target, body, deadline, false);
+                let request = attempt::run(mesh, call, destination, target, body, deadline, false);
                 tokio::select! {
                     biased;
-                    result = asked => result,
-                    () = held_for_dead(mesh, node), if node != mesh.id() => {
-                        Err(CallFailure::Broken { node, why: HELD_FOR_DEAD.to_owned() })
+                    result = request => result,
+                    () = wait_until_down(mesh, node), if node != mesh.id() => {
+                        Err(CallFailure::Broken { node, why: DECLARED_DOWN.to_owned() })
                     }
                 }
             }
         };
         let failure = match result {
-            Ok(response) => return Ok(Answer { response, target, attempt }),
-            Err(failure) => noted(mesh, target, failure),
+            Ok(response) => return Ok(Dispatched { response, target, attempt }),
+            Err(failure) => record_failure(mesh, target, failure),
         };
         if !(failure.untouched() && (bodiless || body.is_some())) {
-            return Err(GaveUp { failure, attempts: attempt });
+            return Err(DispatchError { failure, attempts: attempt });
         }
-        last = failure;
+        last_failure = failure;
     }
-    Err(GaveUp { failure: last, attempts: ATTEMPTS_MAX })
+    Err(DispatchError { failure: last_failure, attempts: ATTEMPTS_MAX })
 }
 
-/// Sends a request that may be repeated, until a replica answers in full or the
-/// deadline is over: elsewhere when a replica fails or its node leaves the routes,
-/// and once to a second one of this zone when the first is slow.
-pub async fn repeatable<M: Mesh>(
+/// Sends an idempotent request until a replica responds completely or the deadline passes. Retries on another
+/// target when a replica fails or its node is removed from the route table. If the first replica is slow,
+/// sends one hedged request to another replica in this zone.
+pub async fn send_with_retries<M: Mesh>(
     mesh: &M,
     call: Arc<HttpCall>,
     body: Bytes,
-    allowed: Duration,
+    time_limit: Duration,
     deadline: Instant,
-) -> Result<Answer, GaveUp> {
-    let mut round = Round::new(mesh, call, body, deadline);
+) -> Result<Dispatched, DispatchError> {
+    let mut state = RetryState::new(mesh, call, body, deadline);
     let mut changes = mesh.route_changes();
     changes.mark_unchanged();
     let mut watching = true;
-    let patience = mesh.traffic().hedge_after(&round.call.workload);
+    let hedge_delay = mesh.traffic().hedge_after(&state.call.workload);
     let mut hedged = false;
     loop {
-        let rest = round.keep_one_going()?;
-        let hedge_at = round.newest().unwrap_or_else(Instant::now) + patience;
+        let should_back_off = state.ensure_attempt()?;
+        let hedge_at = state.latest_start().unwrap_or_else(Instant::now) + hedge_delay;
         tokio::select! {
             biased;
-            Some(landed) = round.landing.next() => {
-                if let Some(answer) = round.land(landed)? {
+            Some(landed) = state.futures.next() => {
+                if let Some(answer) = state.finish_attempt(landed)? {
                     return Ok(answer);
                 }
             }
             () = sleep_until(deadline) => {
-                return Err(round.out_of_time(allowed));
+                return Err(state.deadline_error(time_limit));
             }
-            () = sleep_until(hedge_at), if !hedged && round.has_healthy() => {
+            () = sleep_until(hedge_at), if !hedged && state.has_healthy_attempt() => {
                 hedged = true;
-                round.hedge();
+                state.hedge();
             }
             changed = changes.changed(), if watching => {
                 watching = changed.is_ok();
-                round.notice_lost();
+                state.mark_lost_routes();
             }
-            () = sleep(RETRY_PAUSE), if rest => {}
+            () = sleep(RETRY_DELAY), if should_back_off => {}
         }
     }
 }
 
-/// An attempt that is on its way.
-struct Flight {
-    attempt: u32,
+/// An attempt in flight.
+struct ActiveAttempt {
+    number: u32,
     target: Target,
-    begun: Instant,
-    /// Its node left the routes: an answer may still come, but is not waited for.
-    lost: bool,
+    started: Instant,
+    /// Whether the target was removed from the route table. A response is still accepted, but does not delay
+    /// the next attempt.
+    is_route_lost: bool,
 }
 
-struct Landed {
-    attempt: u32,
+struct FinishedAttempt {
+    number: u32,
     result: Result<Response<IngressBody>, CallFailure>,
     _hedge: Option<OwnedSemaphorePermit>,
 }
 
-struct Round<'m, M: Mesh> {
+struct RetryState<'m, M: Mesh> {
     mesh: &'m M,
     call: Arc<HttpCall>,
     body: Bytes,
     deadline: Instant,
-    landing: FuturesUnordered<BoxFuture<'static, Landed>>,
-    flights: Vec<Flight>,
-    tried: Tried,
+    futures: FuturesUnordered<BoxFuture<'static, FinishedAttempt>>,
+    active: Vec<ActiveAttempt>,
+    tried: TriedTargets,
     attempts: u32,
-    last: CallFailure,
-    /// A failure that another replica would not mend: nobody else is asked.
-    settled: Option<CallFailure>,
-    before: Option<(NodeId, String)>,
+    last_failure: CallFailure,
+    /// A failure that another replica would not fix. Once it is set, no more attempts are started.
+    fatal_failure: Option<CallFailure>,
+    retry_cause: Option<(NodeId, String)>,
 }
 
-impl<'m, M: Mesh> Round<'m, M> {
+impl<'m, M: Mesh> RetryState<'m, M> {
     fn new(mesh: &'m M, call: Arc<HttpCall>, body: Bytes, deadline: Instant) -> Self {
         let last = CallFailure::NoReplica(call.workload.clone());
         Self {
@@ -186,55 +187,59 @@ impl<'m, M: Mesh> Round<'m, M> {
             call,
             body,
             deadline,
-            landing: FuturesUnordered::new(),
-            flights: Vec::new(),
-            tried: Tried::default(),
+            futures: FuturesUnordered::new(),
+            active: Vec::new(),
+            tried: TriedTargets::default(),
             attempts: 0,
-            last,
-            settled: None,
-            before: None,
+            last_failure: last,
+            fatal_failure: None,
+            retry_cause: None,
         }
     }
 
-    fn has_healthy(&self) -> bool {
-        self.flights.iter().any(|f| !f.lost)
+    fn has_healthy_attempt(&self) -> bool {
+        self.active.iter().any(|f| !f.is_route_lost)
     }
 
-    fn newest(&self) -> Option<Instant> {
-        self.flights.iter().map(|f| f.begun).max()
+    fn latest_start(&self) -> Option<Instant> {
+        self.active.iter().map(|f| f.started).max()
     }
 
-    /// Begins an attempt when none is on its way that could be trusted to answer.
-    /// True when all have been tried and it is best to rest.
-    fn keep_one_going(&mut self) -> Result<bool, GaveUp> {
-        if self.has_healthy() {
+    /// Starts an attempt unless a healthy one is in flight. Returns `true` if all targets have been tried and
+    /// the caller should back off.
+    fn ensure_attempt(&mut self) -> Result<bool, DispatchError> {
+        if self.has_healthy_attempt() {
             return Ok(false);
         }
-        if self.settled.is_some() || self.attempts >= ATTEMPTS_MAX {
-            let failure = self.settled.as_ref().unwrap_or(&self.last);
-            return if self.flights.is_empty() { Err(self.gave_up(failure.clone())) } else { Ok(false) };
+        if self.fatal_failure.is_some() || self.attempts >= ATTEMPTS_MAX {
+            let failure = self.fatal_failure.as_ref().unwrap_or(&self.last_failure);
+            return if self.active.is_empty() {
+                Err(self.dispatch_error(failure.clone()))
+            } else {
+                Ok(false)
+            };
         }
         let routes = self.mesh.routes();
         let Some(entry) = routes.workload(&self.call.workload) else {
-            return Err(self.gave_up(CallFailure::NoSuchWorkload(self.call.workload.clone())));
+            return Err(self.dispatch_error(CallFailure::NoSuchWorkload(self.call.workload.clone())));
         };
-        if let Some(target) = Way::FROM_HERE.choose(self.mesh, entry, &self.tried) {
-            self.begin(target, None);
+        if let Some(target) = Routing::LOCAL_ORIGIN.choose(self.mesh, entry, &self.tried) {
+            self.start_attempt(target, None);
             return Ok(false);
         }
         if self.attempts == 0 {
-            return Err(self.gave_up(self.last.clone()));
+            return Err(self.dispatch_error(self.last_failure.clone()));
         }
-        // All have been asked: after a rest each may be asked again, but for those
-        // that still owe an answer.
-        self.tried = self.flights.iter().map(|f| f.target).collect();
+        // All targets have been tried. After the delay, each can be tried again, except those with an attempt
+        // still in flight.
+        self.tried = self.active.iter().map(|f| f.target).collect();
         Ok(true)
     }
 
-    fn begin(&mut self, target: Target, hedge: Option<OwnedSemaphorePermit>) {
+    fn start_attempt(&mut self, target: Target, hedge: Option<OwnedSemaphorePermit>) {
         self.attempts += 1;
         self.tried.insert(target);
-        if let (Some((from, why)), None) = (self.before.take(), &hedge) {
+        if let (Some((from, why)), None) = (self.retry_cause.take(), &hedge) {
             self.mesh.traffic().observe(TrafficEvent::Retried {
                 workload: self.call.workload.clone(),
                 from,
@@ -243,105 +248,113 @@ impl<'m, M: Mesh> Round<'m, M> {
             });
         }
         let attempt = self.attempts;
-        self.flights.push(Flight { attempt, target, begun: Instant::now(), lost: false });
+        self.active.push(ActiveAttempt {
+            number: attempt,
+            target,
+            started: Instant::now(),
+            is_route_lost: false,
+        });
         let (mesh, call, body) = (self.mesh.clone(), self.call.clone(), self.body.clone());
         let deadline = self.deadline;
-        self.landing.push(Box::pin(async move {
-            let ready = prepare(&mesh, &call.workload, target, StreamKind::Http, deadline).await;
-            let result = match ready {
-                Ok(ready) => {
-                    attempt::run(&mesh, &call, ready, target, body::full(body), deadline, true).await
+        self.futures.push(Box::pin(async move {
+            let destination = prepare(&mesh, &call.workload, target, StreamKind::Http, deadline).await;
+            let result = match destination {
+                Ok(destination) => {
+                    attempt::run(&mesh, &call, destination, target, body::full(body), deadline, true).await
                 }
                 Err(failure) => Err(failure),
             };
-            Landed { attempt, result, _hedge: hedge }
+            FinishedAttempt { number: attempt, result, _hedge: hedge }
         }));
     }
 
-    /// A second attempt because the first is slow, if there is another replica in this
-    /// zone: slowness alone is no reason to load another.
+    /// Starts a second attempt because the first is slow, if this zone has another replica. Slowness alone
+    /// does not justify adding load to another zone.
     fn hedge(&mut self) {
         let traffic = self.mesh.traffic();
-        let Ok(permit) = traffic.hedges.clone().try_acquire_owned() else { return };
+        let Ok(permit) = traffic.hedge_permits.clone().try_acquire_owned() else { return };
         let routes = self.mesh.routes();
         let entry = routes.workload(&self.call.workload);
-        let another = entry.and_then(|entry| Way::FROM_HERE.replica(self.mesh, entry, &self.tried));
+        let another =
+            entry.and_then(|entry| Routing::LOCAL_ORIGIN.choose_replica(self.mesh, entry, &self.tried));
         if let Some(target) = another {
-            traffic.count(Count::Hedge);
-            self.begin(target, Some(permit));
+            traffic.count(TrafficCounter::Hedge);
+            self.start_attempt(target, Some(permit));
         }
     }
 
-    /// Marks attempts whose node left the routes: it died, or it drains.
-    fn notice_lost(&mut self) {
+    /// Marks the attempts whose node was removed from the route table because it is down or draining.
+    fn mark_lost_routes(&mut self) {
         let routes = self.mesh.routes();
         let entry = routes.workload(&self.call.workload);
-        for flight in self.flights.iter_mut().filter(|f| !f.lost) {
-            if !entry.is_some_and(|entry| flight.target.is_in(entry)) {
-                flight.lost = true;
-                self.before = Some((flight.target.node(), "it left the routes".to_owned()));
+        for active in self.active.iter_mut().filter(|f| !f.is_route_lost) {
+            if !entry.is_some_and(|entry| active.target.is_listed_in(entry)) {
+                active.is_route_lost = true;
+                self.retry_cause =
+                    Some((active.target.node(), "it was removed from the route table".to_owned()));
             }
         }
     }
 
-    /// An attempt ended: its answer, or what follows from there being none.
-    fn land(&mut self, landed: Landed) -> Result<Option<Answer>, GaveUp> {
-        let Some(i) = self.flights.iter().position(|f| f.attempt == landed.attempt) else { return Ok(None) };
-        let flight = self.flights.swap_remove(i);
-        let failure = match landed.result {
+    /// Handles a finished attempt. Returns its response, or records its failure.
+    fn finish_attempt(&mut self, finished: FinishedAttempt) -> Result<Option<Dispatched>, DispatchError> {
+        let Some(i) = self.active.iter().position(|f| f.number == finished.number) else { return Ok(None) };
+        let active = self.active.swap_remove(i);
+        let failure = match finished.result {
             Ok(response) => {
-                self.avoid_the_hung();
-                if flight.attempt > 1 {
-                    self.mesh.traffic().count(Count::Retry);
+                self.avoid_hung_nodes();
+                if active.number > 1 {
+                    self.mesh.traffic().count(TrafficCounter::Retry);
                 }
-                return Ok(Some(Answer { response, target: flight.target, attempt: flight.attempt }));
+                return Ok(Some(Dispatched { response, target: active.target, attempt: active.number }));
             }
-            Err(failure) => noted(self.mesh, flight.target, failure),
+            Err(failure) => record_failure(self.mesh, active.target, failure),
         };
-        self.before = Some((flight.target.node(), failure.to_string()));
+        self.retry_cause = Some((active.target.node(), failure.to_string()));
         if !failure.worth_repeating() {
-            self.settled = Some(failure.clone());
+            self.fatal_failure = Some(failure.clone());
         }
-        self.last = failure;
+        self.last_failure = failure;
         Ok(None)
     }
 
-    /// Attempts that waited longer than a hedge would are avoided by later requests.
-    fn avoid_the_hung(&self) {
+    /// Makes later requests avoid the nodes whose attempts have been pending for longer than the hedge delay.
+    fn avoid_hung_nodes(&self) {
         let traffic = self.mesh.traffic();
-        let patience = traffic.hedge_after(&self.call.workload);
-        for flight in self.flights.iter().filter(|f| f.begun.elapsed() >= patience) {
-            traffic.avoid(flight.target.node(), HUNG_AVOIDED);
+        let hedge_delay = traffic.hedge_after(&self.call.workload);
+        for active in self.active.iter().filter(|f| f.started.elapsed() >= hedge_delay) {
+            traffic.avoid(active.target.node(), HUNG_AVOID_TIME);
         }
     }
 
-    /// The time is over: for want of an answer, or, with nobody left who was asked, for
-    /// want of a replica.
-    fn out_of_time(&self, allowed: Duration) -> GaveUp {
-        if self.flights.is_empty() {
-            return self.gave_up(self.last.clone());
+    /// Returns the error for an expired deadline: a timeout if attempts are still in flight, and otherwise
+    /// the last failure.
+    fn deadline_error(&self, time_limit: Duration) -> DispatchError {
+        if self.active.is_empty() {
+            return self.dispatch_error(self.last_failure.clone());
         }
-        self.avoid_the_hung();
-        self.gave_up(CallFailure::DeadlineExceeded(allowed))
+        self.avoid_hung_nodes();
+        self.dispatch_error(CallFailure::DeadlineExceeded(time_limit))
     }
 
-    fn gave_up(&self, failure: CallFailure) -> GaveUp {
-        GaveUp { failure, attempts: self.attempts }
+    fn dispatch_error(&self, failure: CallFailure) -> DispatchError {
+        DispatchError { failure, attempts: self.attempts }
     }
 }
 
-/// Takes note of a failure for later requests; it comes back as its caller is told.
-pub fn noted<M: Mesh>(mesh: &M, target: Target, failure: CallFailure) -> CallFailure {
-    let avoided = match (&failure, target) {
-        // Whether the node itself or one after it broke off is not known.
-        (CallFailure::Broken { .. }, Target::Beyond { .. }) => Some(ABSENT_AVOIDED),
-        (CallFailure::Unreachable { beyond: true, .. }, _) => Some(ABSENT_AVOIDED),
-        (CallFailure::Unreachable { .. } | CallFailure::Broken { .. }, _) => Some(BROKEN_AVOIDED),
-        (CallFailure::NotHere | CallFailure::NoCapacity(_), _) => Some(ABSENT_AVOIDED),
+/// Records a failure so that later requests can avoid the node, and returns the failure to report to the
+/// caller.
+pub fn record_failure<M: Mesh>(mesh: &M, target: Target, failure: CallFailure) -> CallFailure {
+    let avoid_for = match (&failure, target) {
+        // The failure may be in the relay itself or in a node after it.
+        (CallFailure::Broken { .. }, Target::Relay { .. }) => Some(ABSENT_AVOID_TIME),
+        (CallFailure::Unreachable { beyond: true, .. }, _) => Some(ABSENT_AVOID_TIME),
+        (CallFailure::Unreachable { .. } | CallFailure::Broken { .. }, _) => Some(BROKEN_AVOID_TIME),
+        (CallFailure::NotHere | CallFailure::NoCapacity(_), _) => Some(ABSENT_AVOID_TIME),
         _ => None,
     };
-    if let Some(span) = avoided {
-        mesh.traffic().avoid(target.node(), span);
+    if let Some(duration) = avoid_for {
+        mesh.traffic().avoid(target.node(), duration);
     }
-    target.explained(failure)
+    target.contextualize_failure(failure)
 }

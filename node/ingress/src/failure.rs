@@ -1,4 +1,4 @@
-//! Why a request or a call got no answer from a guest, and what may be done about it.
+//! The reasons why a request or call got no response from a guest, and whether it can be retried.
 
 use super::body::BodyError;
 use super::frame::{Aborted, WireFailure};
@@ -7,82 +7,85 @@ use orbweave_model::{NodeId, WorkloadName};
 use std::io;
 use std::time::Duration;
 
-/// Why there is no answer. Each says whether the guest may have run.
+/// The reason why a request or call got no response. Each variant states whether the guest may have run.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CallFailure {
-    /// The mesh has no such workload, as this node sees it. The guest did not run.
+    /// This node has no record of the workload. The guest did not run.
     #[error("no workload is called {0}")]
     NoSuchWorkload(WorkloadName),
     /// No replica runs on a live node. The guest did not run.
     #[error("{0} has no live replica at the moment")]
     NoReplica(WorkloadName),
-    /// The node that was asked does not run it (any more). The guest did not run.
-    #[error("the node that was asked does not run it")]
+    /// The target node does not run the workload. The guest did not run.
+    #[error("the target node does not run the workload")]
     NotHere,
-    /// The node could not be asked. The guest did not run.
-    #[error("{}: {why}", unreached(*node, *beyond))]
+    /// The target node could not be reached. The guest did not run.
+    #[error("{}: {why}", format_unreachable(*node, *beyond))]
     Unreachable {
-        /// The node.
+        /// The target node.
         node: NodeId,
-        /// Whether it was to pass the request on to another zone: it, or those beyond it,
-        /// could not be reached.
+        /// Whether the node was a relay to another zone. If so, the relay or the nodes after it could not be
+        /// reached.
         beyond: bool,
-        /// What the link says.
+        /// The underlying link error.
         why: String,
     },
-    /// The node was asked and the answer broke off. The guest may have run.
-    #[error("node {} broke off: {why}", node.short())]
+    /// The request was sent, but the response was interrupted. The guest may have run.
+    #[error("the request to node {} was interrupted: {why}", node.short())]
     Broken {
-        /// The node.
+        /// The target node.
         node: NodeId,
-        /// What the link says.
+        /// The underlying link error.
         why: String,
     },
-    /// The time was over. The guest may have run.
-    #[error("no answer within {0:?}")]
+    /// The deadline passed. The guest may have run.
+    #[error("no response within {0:?}")]
     DeadlineExceeded(Duration),
-    /// Too much at once. The guest did not run.
+    /// A node or service is at capacity. The guest did not run.
     #[error("no capacity: {0}")]
     NoCapacity(String),
-    /// The guest has no such function, or cannot take these arguments. It did not run.
+    /// The guest has no such function, or the arguments are invalid. The guest did not run.
     #[error("{0}")]
     BadRequest(String),
-    /// The guest was stopped, or stopped itself.
+    /// The guest trapped, exited or was stopped.
     #[error("the guest stopped: {0}")]
     Trapped(String),
-    /// The node ended the replica, which may have run: another one may take its place.
-    #[error("no answer: {0}")]
+    /// The node stopped the replica, and another replica may replace it. The guest may have run.
+    #[error("no response: {0}")]
     Ended(String),
 }
 
-/// A failure's number on the wire. Numbers are added, never given another meaning.
+/// Failure codes on the wire. New codes may be added, but existing ones must never change meaning.
 mod code {
     pub const NOT_HERE: u8 = 1;
     pub const NO_CAPACITY: u8 = 2;
     pub const DEADLINE: u8 = 3;
     pub const TRAPPED: u8 = 4;
     pub const BAD_REQUEST: u8 = 5;
-    // What a node says that was to pass a request on.
+    // Codes that a relay node returns.
     pub const UNREACHABLE: u8 = 6;
     pub const BROKEN: u8 = 7;
 }
 
-/// Why a guest stopped, without the backtrace behind it, which is for its log.
+/// Strips the backtrace from a trap message. The backtrace belongs only in the guest's log.
 pub fn without_backtrace(why: &str) -> &str {
     why.split("; error while executing").next().unwrap_or_default()
 }
 
-fn unreached(node: NodeId, beyond: bool) -> String {
-    match beyond {
+fn format_unreachable(node: NodeId, is_relay: bool) -> String {
+    match is_relay {
         false => format!("node {} cannot be reached", node.short()),
         true => {
-            format!("no replica of this zone answers, and node {} leads to none in another", node.short())
+            format!(
+                "no replica in this zone responded, and node {} could not reach one in another zone",
+                node.short()
+            )
         }
     }
 }
 
 impl CallFailure {
-    /// Its number and text on the wire, for what a serving node can say.
+    /// Returns the wire code and message with which a serving node reports this failure.
     pub fn to_wire(&self) -> (u8, String) {
         let code = match self {
             Self::NotHere | Self::NoSuchWorkload(_) | Self::NoReplica(_) => code::NOT_HERE,
@@ -100,16 +103,17 @@ impl CallFailure {
             Self::Unreachable { node, beyond: true, why } => format!("node {}: {why}", node.short()),
             other => other.to_string(),
         };
-        (code, shortened(&text))
+        (code, truncate_message(&text))
     }
 
-    /// What a serving node said. A number of a later version is taken for a broken answer.
-    pub fn from_wire(node: NodeId, code: u8, text: String, allowed: Duration) -> Self {
-        let text = shortened(&text);
+    /// Decodes a failure that a serving node reported. An unknown code from a later version becomes
+    /// [`Self::Broken`].
+    pub fn from_wire(node: NodeId, code: u8, text: String, time_limit: Duration) -> Self {
+        let text = truncate_message(&text);
         match code {
             code::NOT_HERE => Self::NotHere,
             code::NO_CAPACITY => Self::NoCapacity(text),
-            code::DEADLINE => Self::DeadlineExceeded(allowed),
+            code::DEADLINE => Self::DeadlineExceeded(time_limit),
             code::TRAPPED => Self::Trapped(text),
             code::BAD_REQUEST => Self::BadRequest(text),
             code::UNREACHABLE => Self::Unreachable { node, beyond: true, why: text },
@@ -117,8 +121,8 @@ impl CallFailure {
         }
     }
 
-    /// Why the body of a node's answer broke off: the guest stopped, which it would do
-    /// anywhere, or else the node, or the way to it, was lost.
+    /// Classifies an error in a response body from `node`: either the guest failed, as it would on any node,
+    /// or the node or the path to it was lost.
     pub fn within_body(node: NodeId, error: &BodyError) -> Self {
         if let Some(known) = error.downcast_ref::<Self>() {
             return known.clone();
@@ -126,26 +130,26 @@ impl CallFailure {
         let aborted = error.downcast_ref::<io::Error>().and_then(|e| e.get_ref()?.downcast_ref());
         match aborted {
             Some(Aborted(Some(WireFailure { code: code::UNREACHABLE | code::BROKEN, text }))) => {
-                Self::Broken { node, why: shortened(text) }
+                Self::Broken { node, why: truncate_message(text) }
             }
-            Some(Aborted(Some(why))) => Self::Trapped(shortened(&why.text)),
-            // A node of the first version, whose guest failed.
-            Some(Aborted(None)) => Self::Trapped("it did not finish its answer".to_owned()),
+            Some(Aborted(Some(why))) => Self::Trapped(truncate_message(&why.text)),
+            // A node on the first protocol version, which sends no reason when its guest fails.
+            Some(Aborted(None)) => Self::Trapped("it did not finish its response".to_owned()),
             None => Self::Broken { node, why: error.to_string() },
         }
     }
 
-    /// Whether the guest certainly did not run, so that anybody may be asked again.
+    /// Returns whether the guest certainly did not run, so that any request can be retried safely.
     pub fn untouched(&self) -> bool {
         matches!(self, Self::NotHere | Self::Unreachable { .. } | Self::NoCapacity(_))
     }
 
-    /// Whether another replica may do better, if the request may be repeated at all.
+    /// Returns whether an idempotent request might succeed on another replica.
     pub fn worth_repeating(&self) -> bool {
         self.untouched() || matches!(self, Self::Broken { .. } | Self::Ended(_))
     }
 
-    /// The status that an HTTP caller gets.
+    /// Returns the HTTP status for the client.
     pub fn status(&self) -> StatusCode {
         match self {
             Self::NoSuchWorkload(_) => StatusCode::NOT_FOUND,
@@ -157,7 +161,7 @@ impl CallFailure {
         }
     }
 
-    /// One word for it, as in the design.
+    /// Returns the error code for this failure, as used in the `orbweave-error` header.
     pub fn word(&self) -> &'static str {
         match self {
             Self::NoSuchWorkload(_) => "no-such-workload",
@@ -172,10 +176,10 @@ impl CallFailure {
     }
 }
 
-/// Text of a guest or a peer, to a length that fits a head.
+/// Maximum length of an error message from a guest or peer, so that it fits in a response head.
 const TEXT_CHARS_MAX: usize = 2_000;
 
-fn shortened(text: &str) -> String {
+fn truncate_message(text: &str) -> String {
     text.chars().take(TEXT_CHARS_MAX).collect()
 }
 
@@ -184,16 +188,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_guest_that_its_node_ended_may_be_asked_for_elsewhere() {
+    fn a_request_to_a_replica_stopped_by_its_node_can_be_retried() {
         let ended = CallFailure::Ended("its replica was ended".to_owned());
         assert!(ended.worth_repeating() && !ended.untouched());
         let (code, text) = ended.to_wire();
-        let told = CallFailure::from_wire(NodeId([1; 32]), code, text, Duration::ZERO);
-        assert!(told.worth_repeating() && told.to_string().ends_with("its replica was ended"), "{told}");
+        let decoded = CallFailure::from_wire(NodeId([1; 32]), code, text, Duration::ZERO);
+        assert!(
+            decoded.worth_repeating() && decoded.to_string().ends_with("its replica was ended"),
+            "{decoded}"
+        );
     }
 
     #[test]
-    fn within_a_body_a_guest_that_stopped_is_told_from_a_node_that_was_lost() {
+    fn body_errors_distinguish_a_trapped_guest_from_a_lost_node() {
         let node = NodeId([1; 32]);
         let aborted = |why: Option<(u8, &str)>| -> BodyError {
             let why = why.map(|(code, text)| WireFailure { code, text: text.to_owned() });

@@ -1,9 +1,9 @@
-//! The bytes of a request, a call and their answers on a stream between two nodes.
+//! The wire format of requests, calls and their responses on a stream between two nodes.
 //!
-//! A head is a `u32` length and that much CBOR. An HTTP body follows as chunks: a `u32`
-//! length and that many bytes, closed by [`END`], or by [`ABORTED`] when its source
-//! failed, with the reason behind it. A stream that ends without a close was cut off: a
-//! dropped sender never looks like a complete body.
+//! A head is a `u32` length followed by that many bytes of CBOR. An HTTP body follows as chunks, each a `u32`
+//! length and that many bytes. The body is terminated by [`END`], or by [`ABORTED`] and a reason if its
+//! source failed. A stream that ends without a terminator was truncated, so a dropped sender never looks like
+//! a complete body.
 
 use minicbor::{Decode, Encode};
 use orbweave_model::{NodeId, WorkloadName, limit, wire};
@@ -11,36 +11,37 @@ use std::cmp::Ordering;
 use std::io;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
-/// A head of an HTTP request or answer.
+/// Maximum size of an HTTP request or response head.
 pub const HEAD_BYTES_MAX: usize = 64 * 1024;
-/// Headers that a client may send.
+/// Maximum number of headers that a client may send.
 pub const HEADERS_MAX: usize = 100;
-/// What the node that it reached may add to them.
+/// Maximum number of headers that the receiving node adds to the client's.
 pub const HEADERS_ADDED: usize = 8;
-/// A call or its answer: arguments travel within the frame.
+/// Maximum size of a call or its response. The arguments are part of the frame.
 pub const INVOKE_BYTES_MAX: usize = limit::BODY_BYTES_MAX + HEAD_BYTES_MAX;
-/// What is reserved for a head before it is there: most are shorter, and read in one go.
+/// Maximum buffer capacity reserved before a head arrives. Most heads are smaller and are read in one
+/// operation.
 const HEAD_RESERVED_BYTES: usize = 4 * 1024;
-/// The same for a call and its answer, of which most are small.
+/// Initial buffer capacity for a call or its response, most of which are small.
 const CALL_RESERVED_BYTES: usize = 256;
-/// The length before a head.
-const LENGTH_BYTES: usize = 4;
-/// One chunk of a body.
+/// Size of the length prefix of a head.
+const LENGTH_PREFIX_BYTES: usize = 4;
+/// Maximum size of one body chunk.
 pub const CHUNK_BYTES_MAX: usize = 256 * 1024;
 
-/// Closes a body that is complete.
+/// Marker that terminates a complete body.
 const END: u32 = 0;
-/// Closes a body whose source failed.
+/// Marker that terminates a body whose source failed.
 const ABORTED: u32 = u32::MAX;
 
-/// A header as it came.
+/// An HTTP header on the wire.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(array)]
 pub struct Header {
     /// The name in lower case.
     #[n(0)]
     pub name: String,
-    /// The value.
+    /// The raw header value.
     #[n(1)]
     #[cbor(with = "minicbor::bytes")]
     pub value: Vec<u8>,
@@ -50,182 +51,182 @@ pub struct Header {
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
 pub struct RequestHead {
-    /// The workload.
+    /// The target workload.
     #[n(0)]
     pub workload: WorkloadName,
-    /// The method.
+    /// The HTTP method.
     #[n(1)]
     pub method: String,
-    /// Path and query.
+    /// The request's path and query.
     #[n(2)]
     pub target: String,
-    /// Host and port as the client named them.
+    /// The host and port as the client specified them.
     #[n(3)]
     pub authority: String,
-    /// The headers, without those that end at this hop.
+    /// The request headers, without hop-by-hop headers.
     #[n(4)]
     pub headers: Vec<Header>,
-    /// The time that is left.
+    /// Time remaining until the deadline, in milliseconds.
     #[n(5)]
     pub deadline_ms: u64,
-    /// The length of the body, where it is known.
+    /// The length of the body, if known.
     #[n(6)]
     pub body_bytes: Option<u64>,
-    /// How many nodes may pass the request on, the one that reads this among them; `None`
-    /// where it is for a replica on that node.
+    /// Number of nodes that may still relay the request, including the receiver. `None` if the request is for
+    /// a replica on the receiver.
     #[n(7)]
     pub relays: Option<u8>,
-    /// Whether the client used https; `None` stands for http.
+    /// Whether the client used HTTPS. `None` means plain HTTP.
     #[n(8)]
     pub https: Option<bool>,
 }
 
-/// The head of an answer: a status with headers, or a failure.
+/// The head of a response: either a status with headers, or a failure.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Encode, Decode)]
 #[cbor(map)]
 pub struct ResponseHead {
-    /// The status of the guest.
+    /// The HTTP status that the guest returned.
     #[n(0)]
     pub status: Option<u16>,
-    /// The headers.
+    /// The response headers.
     #[n(1)]
     pub headers: Option<Vec<Header>>,
-    /// Why there is no answer of the guest.
+    /// The reason why the guest did not respond.
     #[n(2)]
     pub failure: Option<WireFailure>,
 }
 
-/// Why a serving node has no answer of the guest.
+/// A failure as a serving node reports it on the wire.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
 pub struct WireFailure {
-    /// See `failure.rs`.
+    /// The failure code, as defined in `failure.rs`.
     #[n(0)]
     pub code: u8,
-    /// In words.
+    /// The human-readable error message.
     #[n(1)]
     pub text: String,
 }
 
-/// A call of an exported function: arguments in WAVE, or in the value encoding of the
-/// component model where the caller resolved the function before.
+/// A call to an exported function. The arguments are in WAVE, or in the component model's value encoding if
+/// the caller has already resolved the function.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
 pub struct InvokeHead {
-    /// The workload.
+    /// The target workload.
     #[n(0)]
     pub workload: WorkloadName,
-    /// The function by name.
+    /// The name of the function.
     #[n(1)]
     pub function: String,
-    /// The time that is left.
+    /// Time remaining until the deadline, in milliseconds.
     #[n(2)]
     pub deadline_ms: u64,
     /// The arguments in WAVE.
     #[n(3)]
     pub wave: Option<String>,
-    /// The arguments encoded.
+    /// The arguments in the binary value encoding.
     #[n(4)]
     pub encoded: Option<minicbor::bytes::ByteVec>,
-    /// As in [`RequestHead`].
+    /// Number of nodes that may still relay the call, as in [`RequestHead`].
     #[n(5)]
     pub relays: Option<u8>,
 }
 
-/// What a call gave back: in the form in which the arguments came, or a failure.
+/// The response to a call: a result in the same encoding as the arguments, or a failure.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Encode, Decode)]
 #[cbor(map)]
 pub struct InvokeAnswer {
     /// The result in WAVE.
     #[n(0)]
     pub wave: Option<String>,
-    /// The result encoded.
+    /// The result in the binary value encoding.
     #[n(1)]
     pub encoded: Option<minicbor::bytes::ByteVec>,
-    /// Why there is none.
+    /// The reason why there is no result.
     #[n(2)]
     pub failure: Option<WireFailure>,
-    /// Who ran it, where the call might be passed on.
+    /// The node that ran the function, if the call was relayed.
     #[n(3)]
     pub node: Option<NodeId>,
 }
 
-/// The bytes of a head with its length, or `None` when it is longer than allowed.
+/// Encodes a head with its length prefix. Returns `None` if the head exceeds `max` bytes.
 pub fn head_bytes<T: Encode<()>>(head: &T, max: usize) -> Option<Vec<u8>> {
     let mut bytes = Vec::with_capacity(CALL_RESERVED_BYTES);
-    bytes.extend_from_slice(&[0; LENGTH_BYTES]);
+    bytes.extend_from_slice(&[0; LENGTH_PREFIX_BYTES]);
     // Writing to a Vec cannot fail, and our types have no failing encoders.
     let _ = minicbor::encode(head, &mut bytes);
-    let length = bytes.len() - LENGTH_BYTES;
+    let length = bytes.len() - LENGTH_PREFIX_BYTES;
     let encoded = u32::try_from(length).ok().filter(|_| length <= max)?.to_be_bytes();
-    bytes[..LENGTH_BYTES].copy_from_slice(&encoded);
+    bytes[..LENGTH_PREFIX_BYTES].copy_from_slice(&encoded);
     Some(bytes)
 }
 
-/// Reads a head.
+/// Reads a length-prefixed head of at most `max` bytes. `what` names the head in error messages.
 pub async fn read_head<T, R>(what: &'static str, recv: &mut R, max: usize) -> io::Result<T>
 where
     T: for<'b> Decode<'b, ()>,
     R: AsyncRead + Unpin,
 {
     let length = checked_length(what, recv.read_u32().await?, max)?;
-    // Grows with what really arrives: a length alone reserves a page at most.
+    // The buffer grows as data arrives, so the declared length alone reserves at most one page.
     let mut bytes = Vec::with_capacity(length.min(HEAD_RESERVED_BYTES));
-    let got = recv.take(length as u64).read_to_end(&mut bytes).await?;
-    if got < length {
+    let bytes_read = recv.take(length as u64).read_to_end(&mut bytes).await?;
+    if bytes_read < length {
         return Err(io::ErrorKind::UnexpectedEof.into());
     }
-    wire::decode_open(what, &bytes, max).map_err(|e| invalid(e.to_string()))
+    wire::decode_open(what, &bytes, max).map_err(|e| invalid_data(e.to_string()))
 }
 
-/// Reads the head of a stream that carries nothing else, and the stream's end: one that
-/// was read to its end closes without a packet that tells the peer to stop.
+/// Reads a head from a stream that carries nothing else, then reads the end of the stream. A fully read
+/// stream closes without an extra packet that stops the sender.
 pub async fn read_sole_head<T, R>(what: &'static str, recv: &mut R, max: usize) -> io::Result<T>
 where
     T: for<'b> Decode<'b, ()>,
     R: AsyncRead + Unpin,
 {
-    // All at once: each read of a stream takes the lock of its connection.
+    // Read everything in one call, because each read locks the connection.
     let mut bytes = Vec::with_capacity(CALL_RESERVED_BYTES);
-    let most = LENGTH_BYTES + max + 1;
-    recv.take(most as u64).read_to_end(&mut bytes).await?;
+    let read_limit = LENGTH_PREFIX_BYTES + max + 1;
+    recv.take(read_limit as u64).read_to_end(&mut bytes).await?;
     let (length, head) = bytes.split_first_chunk().ok_or(io::ErrorKind::UnexpectedEof)?;
     let length = checked_length(what, u32::from_be_bytes(*length), max)?;
     match head.len().cmp(&length) {
         Ordering::Less => Err(io::ErrorKind::UnexpectedEof.into()),
-        Ordering::Equal => wire::decode_open(what, head, max).map_err(|e| invalid(e.to_string())),
-        Ordering::Greater => Err(more_follows(what)),
+        Ordering::Equal => wire::decode_open(what, head, max).map_err(|e| invalid_data(e.to_string())),
+        Ordering::Greater => Err(trailing_data_error(what)),
     }
 }
 
 fn checked_length(what: &str, length: u32, max: usize) -> io::Result<usize> {
     let length = usize::try_from(length).ok().filter(|&n| n <= max);
-    length.ok_or_else(|| invalid(format!("{what} is longer than {max} bytes")))
+    length.ok_or_else(|| invalid_data(format!("{what} is longer than {max} bytes")))
 }
 
-fn more_follows(what: &str) -> io::Error {
-    invalid(format!("more follows on the stream where {what} ended"))
+fn trailing_data_error(what: &str) -> io::Error {
+    invalid_data(format!("unexpected data on the stream after {what}"))
 }
 
-/// Writes one piece of a body.
+/// Writes body data as one or more chunks.
 pub async fn write_chunk<W: AsyncWrite + Unpin>(send: &mut W, bytes: &[u8]) -> io::Result<()> {
     for part in bytes.chunks(CHUNK_BYTES_MAX) {
-        let length = u32::try_from(part.len()).map_err(|_| invalid("a chunk is too long".to_owned()))?;
+        let length = u32::try_from(part.len()).map_err(|_| invalid_data("a chunk is too long".to_owned()))?;
         send.write_all(&length.to_be_bytes()).await?;
         send.write_all(part).await?;
     }
     Ok(())
 }
 
-/// Closes a body, complete or not, and the stream with it.
+/// Terminates a body as complete or aborted, and closes the stream.
 pub async fn close_body<W: AsyncWrite + Unpin>(send: &mut W, complete: bool) -> io::Result<()> {
-    let mark = if complete { END } else { ABORTED };
-    send.write_all(&mark.to_be_bytes()).await?;
+    let marker = if complete { END } else { ABORTED };
+    send.write_all(&marker.to_be_bytes()).await?;
     send.shutdown().await
 }
 
-/// Closes a body whose source failed, and says why. Nodes of the first
-/// version stop reading at the mark, so that the reason can follow it.
+/// Terminates a body whose source failed, and sends the reason. Nodes on the first protocol version stop
+/// reading at the marker, so the reason can safely follow it.
 pub async fn abort_body<W: AsyncWrite + Unpin>(send: &mut W, why: &WireFailure) -> io::Result<()> {
     let mut bytes = ABORTED.to_be_bytes().to_vec();
     bytes.extend(head_bytes(why, HEAD_BYTES_MAX).unwrap_or_default());
@@ -233,21 +234,21 @@ pub async fn abort_body<W: AsyncWrite + Unpin>(send: &mut W, why: &WireFailure) 
     send.shutdown().await
 }
 
-/// The source of a body failed. This is what an [`io::Error`] of [`read_chunk`] then holds.
+/// The error inside the [`io::Error`] that [`read_chunk`] returns when the source of a body failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("the other side could not finish the body: {}", said(.0.as_ref()))]
+#[error("the sender could not finish the body: {}", abort_reason(.0.as_ref()))]
 pub struct Aborted(pub Option<WireFailure>);
 
-fn said(why: Option<&WireFailure>) -> &str {
-    why.map_or("it does not say why", |why| &why.text)
+fn abort_reason(why: Option<&WireFailure>) -> &str {
+    why.map_or("no reason given", |why| &why.text)
 }
 
-/// Reads one piece of a body; `None` at its end, which is the stream's. A body that was
-/// cut off is an error, and one whose source failed is [`Aborted`].
+/// Reads one chunk of a body. Returns `None` at the end of the body, which must also be the end of the
+/// stream. Fails if the body was truncated, or with [`Aborted`] if its source failed.
 pub async fn read_chunk<R: AsyncRead + Unpin>(recv: &mut R) -> io::Result<Option<Vec<u8>>> {
     let length = match recv.read_u32().await? {
         END if recv.read(&mut [0]).await? == 0 => return Ok(None),
-        END => return Err(more_follows("a body")),
+        END => return Err(trailing_data_error("a body")),
         ABORTED => {
             let why = read_head("a failure", recv, HEAD_BYTES_MAX).await;
             return Err(io::Error::other(Aborted(why.ok())));
@@ -255,13 +256,14 @@ pub async fn read_chunk<R: AsyncRead + Unpin>(recv: &mut R) -> io::Result<Option
         length => length,
     };
     let length = usize::try_from(length).ok().filter(|&n| n <= CHUNK_BYTES_MAX);
-    let length = length.ok_or_else(|| invalid(format!("a chunk is longer than {CHUNK_BYTES_MAX} bytes")))?;
+    let length =
+        length.ok_or_else(|| invalid_data(format!("a chunk is longer than {CHUNK_BYTES_MAX} bytes")))?;
     let mut bytes = vec![0; length];
     recv.read_exact(&mut bytes).await?;
     Ok(Some(bytes))
 }
 
-fn invalid(why: String) -> io::Error {
+fn invalid_data(why: String) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, why)
 }
 
@@ -287,9 +289,9 @@ mod tests {
         data_encoding::HEXLOWER.encode(&head_bytes(head, HEAD_BYTES_MAX).unwrap())
     }
 
-    /// Pinned: a node of an older version must read what this one writes.
+    /// The encoding must not change, because nodes of older versions must be able to read it.
     #[test]
-    fn the_request_head_has_the_bytes_that_it_always_had() {
+    fn the_request_head_encoding_is_stable() {
         assert_eq!(
             hex(&head()),
             "0000002fa7006568656c6c6f0164504f535402662f613f623d63036a68656c6c6f2e6d6573680481826178"
@@ -298,9 +300,9 @@ mod tests {
         );
     }
 
-    /// Pinned, as those of an ordinary request are.
+    /// These encodings must not change either.
     #[test]
-    fn a_request_that_may_be_passed_on_or_came_by_https_says_so() {
+    fn the_encoding_of_the_relays_and_https_fields_is_stable() {
         assert_eq!(
             hex(&RequestHead { relays: Some(2), ..head() }),
             "00000031a8006568656c6c6f0164504f535402662f613f623d63036a68656c6c6f2e6d6573680481826178"
@@ -322,8 +324,8 @@ mod tests {
             relays: None,
         };
         assert_eq!(hex(&call), "00000017a4006568656c6c6f01646563686f021905dc0363226122");
-        let passed_on = InvokeHead { relays: Some(2), ..call };
-        assert_eq!(hex(&passed_on), "00000019a5006568656c6c6f01646563686f021905dc03632261220502");
+        let relayed = InvokeHead { relays: Some(2), ..call };
+        assert_eq!(hex(&relayed), "00000019a5006568656c6c6f01646563686f021905dc03632261220502");
     }
 
     #[tokio::test]
@@ -347,7 +349,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_head_that_is_too_long_cut_or_flipped_is_an_error_and_no_panic() {
+    async fn an_oversized_truncated_or_corrupt_head_does_not_panic() {
         assert!(head_bytes(&head(), 10).is_none());
         let bytes = head_bytes(&head(), HEAD_BYTES_MAX).unwrap();
         for end in 0..bytes.len() {
@@ -361,12 +363,12 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_body_without_its_close_was_cut_off() {
+    async fn a_body_without_a_terminator_is_an_error() {
         let mut bytes = Vec::new();
         write_chunk(&mut bytes, b"abc").await.unwrap();
-        let mut cut = &bytes[..];
-        assert_eq!(read_chunk(&mut cut).await.unwrap().as_deref(), Some(&b"abc"[..]));
-        assert!(read_chunk(&mut cut).await.is_err());
+        let mut truncated = &bytes[..];
+        assert_eq!(read_chunk(&mut truncated).await.unwrap().as_deref(), Some(&b"abc"[..]));
+        assert!(read_chunk(&mut truncated).await.is_err());
         close_body(&mut bytes, true).await.unwrap();
         let mut whole = &bytes[7..];
         assert_eq!(read_chunk(&mut whole).await.unwrap(), None);
@@ -376,7 +378,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_body_whose_source_failed_says_why_behind_the_mark_that_older_nodes_know() {
+    async fn an_aborted_body_sends_its_reason_after_the_original_marker() {
         let why = WireFailure { code: 4, text: "unreachable code".to_owned() };
         let mut bytes = Vec::new();
         abort_body(&mut bytes, &why).await.unwrap();

@@ -1,7 +1,7 @@
-//! Which host a request is for (RFC 9112 section 3.2, RFC 9113 section 8.3.1).
+//! Determines the host that a request is for (RFC 9112 section 3.2, RFC 9113 section 8.3.1).
 //!
-//! What is between the client and a guest, a cache or a filter, decides by the host too:
-//! a request that two of them could read in two ways is refused.
+//! Intermediaries such as caches and filters also act on the host, so a request with an ambiguous host is
+//! rejected.
 
 use http::header::HOST;
 use http::request::Parts;
@@ -9,7 +9,7 @@ use http::uri::Authority;
 use http::{HeaderValue, Version};
 use std::net::Ipv6Addr;
 
-/// Characters of a host that an answer repeats.
+/// Maximum number of characters of an invalid host that an error response repeats.
 const SHOWN_CHARS_MAX: usize = 80;
 
 /// Why a request's host is invalid.
@@ -18,78 +18,80 @@ pub enum HostError {
     #[error("the request has {} Host headers: send one", .count)]
     Repeated { count: usize },
     #[error(
-        "a request of HTTP/1.1 has a Host header, and this one has none: \
-                 add the name of the service, such as `Host: hello.mesh`"
+        "an HTTP/1.1 request must have a Host header: add the name of the service, such as `Host: \
+         hello.mesh`"
     )]
     Missing,
-    #[error("a request of HTTP/1.1 has a Host header, also where its target names the host: add it")]
+    #[error("an HTTP/1.1 request must have a Host header, even if its target includes the host: add it")]
     OnlyInTarget,
-    #[error("the request names no host: HTTP/2 has `:authority` for it")]
+    #[error("the request has no host: set `:authority` in HTTP/2")]
     MissingAuthority,
-    #[error("`:authority` names {target:?}, and the Host header {header:?}: send one of them")]
+    #[error("`:authority` is {target:?}, but the Host header is {header:?}: send only one of them")]
     Mismatch { target: String, header: String },
-    #[error("{place} names {shown:?}, which is no host: write a name or an address, such as hello.mesh:8080")]
+    #[error("{place} has the invalid host {shown:?}: use a name or an address, such as hello.mesh:8080")]
     Malformed { place: &'static str, shown: String },
 }
 
-/// The host, with its port if it was given: the target's, or else the `Host` header's. `None`
-/// where a client may name none. An error says what is wrong with the request.
-pub fn named(parts: &Parts) -> Result<Option<String>, HostError> {
+/// Returns the request's host and optional port, from the request target or else the `Host` header. Returns
+/// `None` if there is no host and the HTTP version allows that. An error describes the problem with the
+/// request.
+pub fn request_host(parts: &Parts) -> Result<Option<String>, HostError> {
     let headers: Vec<&HeaderValue> = parts.headers.get_all(HOST).iter().collect();
     let header = match headers[..] {
         [] => None,
-        [header] => Some(well_formed("the Host header", &String::from_utf8_lossy(header.as_bytes()))?),
+        [header] => Some(validate_host("the Host header", &String::from_utf8_lossy(header.as_bytes()))?),
         _ => return Err(HostError::Repeated { count: headers.len() }),
     };
     let target =
-        parts.uri.authority().map(|authority| well_formed("the request's target", authority.as_str()));
+        parts.uri.authority().map(|authority| validate_host("the request's target", authority.as_str()));
     let target = target.transpose()?;
     match (target, header) {
         (None, None) if parts.version == Version::HTTP_11 => Err(HostError::Missing),
-        // HTTP/1.1 wants the header beside an absolute target too, and then the target counts.
+        // HTTP/1.1 requires the header even with an absolute target, although the target takes precedence.
         (Some(_), None) if parts.version == Version::HTTP_11 => Err(HostError::OnlyInTarget),
         (None, None) if parts.version == Version::HTTP_2 => Err(HostError::MissingAuthority),
-        (Some(target), Some(header)) if parts.version == Version::HTTP_2 && !same(&target, &header) => {
+        (Some(target), Some(header))
+            if parts.version == Version::HTTP_2 && !is_same_host(&target, &header) =>
+        {
             Err(HostError::Mismatch { target, header })
         }
         (target, header) => Ok(target.or(header)),
     }
 }
 
-/// A host name or an address, with or without a port; nothing at all is one too.
-fn well_formed(place: &'static str, text: &str) -> Result<String, HostError> {
+/// Validates a host name or IP address with an optional port. An empty string is valid.
+fn validate_host(source: &'static str, text: &str) -> Result<String, HostError> {
     if text.is_empty() || is_authority(text) {
         return Ok(text.strip_suffix(':').unwrap_or(text).to_owned());
     }
     let shown: String = text.chars().take(SHOWN_CHARS_MAX).collect();
-    Err(HostError::Malformed { place, shown })
+    Err(HostError::Malformed { place: source, shown })
 }
 
 fn is_authority(text: &str) -> bool {
     let Ok(authority) = text.parse::<Authority>() else { return false };
     let host = authority.host();
     let Some(port) = text.strip_prefix(host) else { return false };
-    let port_is_fine = match port.strip_prefix(':') {
+    let is_port_valid = match port.strip_prefix(':') {
         Some(digits) => {
             digits.bytes().all(|b| b.is_ascii_digit()) && (digits.is_empty() || digits.parse::<u16>().is_ok())
         }
         None => port.is_empty(),
     };
-    let host_is_fine = match host.strip_prefix('[').and_then(|host| host.strip_suffix(']')) {
+    let is_host_valid = match host.strip_prefix('[').and_then(|host| host.strip_suffix(']')) {
         Some(address) => address.parse::<Ipv6Addr>().is_ok(),
         None => !host.is_empty() && !host.contains(['[', ']']),
     };
-    port_is_fine && host_is_fine
+    is_port_valid && is_host_valid
 }
 
-/// Whether both name one host: in any case, and with or without the port that goes without
-/// saying.
-fn same(a: &str, b: &str) -> bool {
-    let plain = |text: &str| {
+/// Returns whether two hosts are equal, ignoring case and the default ports 80 and 443.
+fn is_same_host(a: &str, b: &str) -> bool {
+    let normalize = |text: &str| {
         let text = text.strip_suffix(":80").or_else(|| text.strip_suffix(":443")).unwrap_or(text);
         text.to_ascii_lowercase()
     };
-    plain(a) == plain(b)
+    normalize(a) == normalize(b)
 }
 
 #[cfg(test)]
@@ -102,7 +104,7 @@ mod tests {
         for host in hosts {
             parts.headers.append(HOST, HeaderValue::from_bytes(host).unwrap());
         }
-        named(&parts).map_err(|e| e.to_string())
+        request_host(&parts).map_err(|e| e.to_string())
     }
 
     fn found(text: &str) -> Result<Option<String>, String> {
@@ -110,12 +112,12 @@ mod tests {
     }
 
     #[test]
-    fn http_1_1_wants_one_host_header_and_http_1_0_none() {
+    fn the_host_header_is_required_in_http_1_1_and_optional_in_http_1_0() {
         assert_eq!(host(Version::HTTP_11, "/", &[b"hello.mesh:8080"]), found("hello.mesh:8080"));
         assert_eq!(
             host(Version::HTTP_11, "/", &[b""]),
             found(""),
-            "a target without authority has an empty one"
+            "a target without an authority has an empty Host header"
         );
         assert!(host(Version::HTTP_11, "/", &[]).unwrap_err().contains("add the name of the service"));
         assert!(host(Version::HTTP_11, "http://a/", &[]).unwrap_err().contains("Host header"));
@@ -125,19 +127,19 @@ mod tests {
     }
 
     #[test]
-    fn the_host_of_an_absolute_target_counts() {
+    fn the_host_of_an_absolute_target_takes_precedence() {
         assert_eq!(
             host(Version::HTTP_11, "http://target.mesh:1/x", &[b"header.mesh"]),
             found("target.mesh:1")
         );
         assert!(
             host(Version::HTTP_11, "http://target.mesh/x", &[b"a b"]).is_err(),
-            "the header is checked all the same"
+            "the header is still validated"
         );
     }
 
     #[test]
-    fn http_2_names_its_host_once() {
+    fn http_2_requires_one_unambiguous_host() {
         assert_eq!(host(Version::HTTP_2, "http://a.mesh/", &[]), found("a.mesh"));
         assert_eq!(host(Version::HTTP_2, "/", &[b"a.mesh"]), found("a.mesh"));
         assert_eq!(host(Version::HTTP_2, "http://a.mesh/", &[b"A.mesh:80"]), found("a.mesh"));
@@ -146,8 +148,8 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_host_is_refused_with_its_text() {
-        for fine in [
+    fn an_invalid_host_is_rejected_and_quoted_in_the_error() {
+        for valid in [
             "a",
             "a.b:1",
             "127.0.0.1",
@@ -157,16 +159,16 @@ mod tests {
             "a.",
             "xn--bcher-kva.example",
         ] {
-            assert_eq!(host(Version::HTTP_11, "/", &[fine.as_bytes()]), found(fine));
+            assert_eq!(host(Version::HTTP_11, "/", &[valid.as_bytes()]), found(valid));
         }
         assert_eq!(host(Version::HTTP_11, "/", &[b"a:"]), found("a"), "a port may be empty");
         let long = "a/".repeat(4_000);
-        for wrong in [
+        for invalid in [
             "a b", "a, b", "http://a", "a/b", "user@a", "a:b", "a:1:2", "a:65536", ":80", "[::1", "[]",
             "[a]", "[::1]x", "a[::1]", "a%00", "\u{fc}", &long,
         ] {
-            let said = host(Version::HTTP_11, "/", &[wrong.as_bytes()]).unwrap_err();
-            assert!(said.contains("is no host") && said.len() < 400, "{wrong:?}: {said}");
+            let error = host(Version::HTTP_11, "/", &[invalid.as_bytes()]).unwrap_err();
+            assert!(error.contains("has the invalid host") && error.len() < 400, "{invalid:?}: {error}");
         }
     }
 }

@@ -1,13 +1,13 @@
-//! Many requests on one connection: HTTP/2, with bounds on what one client may do with it.
+//! HTTP/2 support, with limits on each client connection.
 //!
-//! hyper bounds frames, headers and windows. Here are the bounds that need to know of
-//! requests: an answer that its client does not take ends, without the others on the
-//! connection; a client that calls off one request after the other loses its connection,
-//! since each would start a guest; and a connection without requests is closed.
+//! hyper limits frames, headers and flow-control windows. This module adds the limits that depend on
+//! requests. A response that the client does not read is aborted without affecting the other streams. A
+//! client that repeatedly cancels requests is disconnected, because each request would start a guest. An idle
+//! connection is closed.
 
 use super::body::{BodyError, IngressBody};
 use super::frame::HEAD_BYTES_MAX;
-use super::slow::Patience;
+use super::slow_client::StallBudget;
 use bytes::Bytes;
 use http::Response;
 use http_body_util::BodyExt;
@@ -24,25 +24,25 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use tracing::debug;
 
-/// Requests at once on one connection.
+/// Maximum number of concurrent requests on one connection.
 pub const STREAMS_MAX: u32 = 100;
-/// What may have arrived of one request's body and is not read yet …
+/// Flow-control window of a stream: the maximum unread body data of one request.
 pub const STREAM_WINDOW_BYTES: u32 = 1024 * 1024;
-/// … and of all on one connection.
+/// Flow-control window of a connection: the maximum unread body data of all its requests.
 const CONNECTION_WINDOW_BYTES: u32 = 2 * 1024 * 1024;
-/// What of one answer may wait for its client …
+/// Maximum response data buffered for sending on one stream.
 const SEND_BUFFER_BYTES: usize = 32 * 1024;
-/// … and how much is added at once: hyper takes a piece whole, however long it is.
-const PIECE_BYTES_MAX: usize = 16 * 1024;
-/// Streams that were reset before they were looked at, or that we reset for an error; with
-/// one more the connection ends.
+/// Maximum size of a chunk passed to hyper, which buffers each chunk whole regardless of its size.
+const CHUNK_BYTES_MAX: usize = 16 * 1024;
+/// Maximum number of streams that the client resets before they are accepted, or that the server resets
+/// because of an error. Exceeding it closes the connection.
 const RESETS_MAX: usize = 50;
-/// Requests that a client may call off beyond those that it let be answered; with one more
-/// the connection ends.
-pub const CALLED_OFF_MAX: u32 = 100;
+/// Maximum number by which a client's cancelled requests may exceed its completed ones. Exceeding it closes
+/// the connection.
+pub const CANCELLED_MAX: u32 = 100;
 
-/// A server of HTTP/2 with these bounds.
-pub fn builder(streams: Streams) -> http2::Builder<Streams> {
+/// Returns an HTTP/2 server builder configured with this module's limits.
+pub fn builder(streams: StreamExecutor) -> http2::Builder<StreamExecutor> {
     let mut builder = http2::Builder::new(streams);
     builder
         .timer(TokioTimer::new())
@@ -53,153 +53,155 @@ pub fn builder(streams: Streams) -> http2::Builder<Streams> {
         .max_header_list_size(u32::try_from(HEAD_BYTES_MAX).unwrap_or(u32::MAX))
         .max_pending_accept_reset_streams(RESETS_MAX)
         .max_local_error_reset_streams(RESETS_MAX)
-        // So that one who asks for a WebSocket is answered, and not just cut off.
+        // Lets a WebSocket client receive an error response instead of a reset.
         .enable_connect_protocol();
     builder
 }
 
-/// The requests of one connection; hyper gives each to it as a future.
+/// The executor for one connection's requests. hyper passes each request to it as a future.
 #[derive(Clone)]
-pub struct Streams {
-    tally: Arc<watch::Sender<Tally>>,
+pub struct StreamExecutor {
+    counts: Arc<watch::Sender<RequestCounts>>,
     stall_time_max: Duration,
 }
 
 #[derive(Debug, Clone, Copy, Default)]
-struct Tally {
-    under_way: u32,
-    /// Called off, less those that were answered.
-    called_off: u32,
+struct RequestCounts {
+    in_flight: u32,
+    /// Number of cancelled requests minus the number that received a response.
+    cancelled: u32,
 }
 
-impl Streams {
-    /// None yet; an answer that its client leaves lying for so long is given up.
+impl StreamExecutor {
+    /// Creates an executor that aborts a response when the client has stalled it for `stall_time_max`.
     pub fn new(stall_time_max: Duration) -> Self {
-        Self { tally: Arc::default(), stall_time_max }
+        Self { counts: Arc::default(), stall_time_max }
     }
 
-    /// Done when no request has been under way for so long.
+    /// Completes when no request has been in flight for `time`.
     pub async fn idle(&self, time: Duration) {
-        let mut tally = self.tally.subscribe();
+        let mut counts = self.counts.subscribe();
         loop {
-            // The sender is ours: neither of these fails.
-            let _ = tally.wait_for(|tally| tally.under_way == 0).await;
+            // `self` owns the sender, so neither wait can fail.
+            let _ = counts.wait_for(|counts| counts.in_flight == 0).await;
             tokio::select! {
-                _ = tally.changed() => {}
+                _ = counts.changed() => {}
                 () = sleep(time) => return,
             }
         }
     }
 
-    /// Done when the client has called off too many requests.
-    pub async fn abused(&self) {
-        let mut tally = self.tally.subscribe();
-        let _ = tally.wait_for(|tally| tally.called_off > CALLED_OFF_MAX).await;
+    /// Completes when the client has cancelled too many requests.
+    pub async fn too_many_cancelled(&self) {
+        let mut counts = self.counts.subscribe();
+        let _ = counts.wait_for(|counts| counts.cancelled > CANCELLED_MAX).await;
     }
 }
 
-impl<F> Executor<F> for Streams
+impl<F> Executor<F> for StreamExecutor
 where
     F: Future<Output: Send> + Send + 'static,
 {
     fn execute(&self, stream: F) {
-        self.tally.send_modify(|tally| tally.under_way += 1);
-        let pace = Arc::new(Pace::new(self.stall_time_max));
-        let done = Done { tally: self.tally.clone(), pace: pace.clone() };
-        tokio::spawn(PACE.scope(pace.clone(), async move {
-            let _done = done;
+        self.counts.send_modify(|counts| counts.in_flight += 1);
+        let progress = Arc::new(ReadProgress::new(self.stall_time_max));
+        let guard = RequestGuard { counts: self.counts.clone(), progress: progress.clone() };
+        tokio::spawn(PACE.scope(progress.clone(), async move {
+            let _guard = guard;
             tokio::select! {
                 _ = stream => {}
-                () = pace.exhausted() => debug!("an answer over HTTP/2 was given up: its client does not take it"),
+                () = progress.timed_out() => debug!("aborted an HTTP/2 response: the client is not reading it"),
             }
         }));
     }
 }
 
-/// Takes a request out of the tally, however it ended.
-struct Done {
-    tally: Arc<watch::Sender<Tally>>,
-    pace: Arc<Pace>,
+/// Updates the request counts when a request ends for any reason.
+struct RequestGuard {
+    counts: Arc<watch::Sender<RequestCounts>>,
+    progress: Arc<ReadProgress>,
 }
 
-impl Drop for Done {
+impl Drop for RequestGuard {
     fn drop(&mut self) {
-        let answered = self.pace.answered.load(Relaxed);
-        self.tally.send_modify(|tally| {
-            tally.under_way = tally.under_way.saturating_sub(1);
-            tally.called_off = match answered {
-                true => tally.called_off.saturating_sub(1),
-                false => tally.called_off.saturating_add(1),
+        let responded = self.progress.responded.load(Relaxed);
+        self.counts.send_modify(|counts| {
+            counts.in_flight = counts.in_flight.saturating_sub(1);
+            counts.cancelled = match responded {
+                true => counts.cancelled.saturating_sub(1),
+                false => counts.cancelled.saturating_add(1),
             };
         });
     }
 }
 
 tokio::task_local! {
-    /// Of the request that the current task serves.
-    static PACE: Arc<Pace>;
+    /// The read progress of the request that the current task serves.
+    static PACE: Arc<ReadProgress>;
 }
 
-/// How one client takes one answer.
-struct Pace {
-    answered: AtomicBool,
-    taking: Mutex<Taking>,
-    look_every: Duration,
+/// Tracks how quickly a client reads one response.
+struct ReadProgress {
+    responded: AtomicBool,
+    state: Mutex<ReadState>,
+    check_interval: Duration,
 }
 
-struct Taking {
-    patience: Patience,
-    /// When the last piece was handed on, and its length: until the next one is asked for, the
-    /// client has not taken it.
-    piece: Option<(Instant, usize)>,
+struct ReadState {
+    stall_budget: StallBudget,
+    /// The time at which the last chunk was passed to hyper, and its length. The chunk counts as unread until
+    /// hyper polls for the next one.
+    unread_chunk: Option<(Instant, usize)>,
 }
 
-impl Pace {
+impl ReadProgress {
     fn new(stall_time_max: Duration) -> Self {
-        let taking = Mutex::new(Taking { patience: Patience::new(stall_time_max), piece: None });
-        Self { answered: AtomicBool::new(false), taking, look_every: stall_time_max / 8 }
+        let state =
+            Mutex::new(ReadState { stall_budget: StallBudget::new(stall_time_max), unread_chunk: None });
+        Self { responded: AtomicBool::new(false), state, check_interval: stall_time_max / 8 }
     }
 
-    /// Done when the client has kept the answer waiting for too long.
-    async fn exhausted(&self) {
+    /// Completes when the client has stalled the response for too long.
+    async fn timed_out(&self) {
         loop {
-            sleep(self.look_every).await;
-            let taking = self.taking();
-            if taking.piece.is_some_and(|(since, _)| since.elapsed() >= taking.patience.left()) {
+            sleep(self.check_interval).await;
+            let state = self.lock_state();
+            if state.unread_chunk.is_some_and(|(since, _)| since.elapsed() >= state.stall_budget.remaining())
+            {
                 return;
             }
         }
     }
 
-    fn asked_for_more(&self) {
-        let mut taking = self.taking();
-        if let Some((since, bytes)) = taking.piece.take() {
-            taking.patience.waited(since.elapsed());
-            taking.patience.took(bytes);
+    fn mark_chunk_read(&self) {
+        let mut state = self.lock_state();
+        if let Some((since, bytes)) = state.unread_chunk.take() {
+            state.stall_budget.record_wait(since.elapsed());
+            state.stall_budget.record_read(bytes);
         }
     }
 
-    fn taking(&self) -> MutexGuard<'_, Taking> {
-        // Nothing can panic while it is held.
-        self.taking.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock_state(&self) -> MutexGuard<'_, ReadState> {
+        // No code can panic while holding this lock.
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// An answer on its way to a client of HTTP/2: in pieces, and watched as they are taken.
-pub fn watched(response: Response<IngressBody>) -> Response<IngressBody> {
-    let Ok(pace) = PACE.try_with(Arc::clone) else { return response };
-    pace.answered.store(true, Relaxed);
-    response.map(|body| Watched { body, rest: Bytes::new(), pace }.boxed_unsync())
+/// Wraps a response for an HTTP/2 client so that it is sent in small chunks and monitored for stalls.
+pub fn monitor_response(response: Response<IngressBody>) -> Response<IngressBody> {
+    let Ok(progress) = PACE.try_with(Arc::clone) else { return response };
+    progress.responded.store(true, Relaxed);
+    response.map(|body| MonitoredBody { body, remainder: Bytes::new(), progress }.boxed_unsync())
 }
 
-struct Watched {
+struct MonitoredBody {
     body: IngressBody,
-    /// Of a piece that was too long to be handed on at once.
-    rest: Bytes,
-    pace: Arc<Pace>,
+    /// The remainder of a chunk that was too large to pass to hyper whole.
+    remainder: Bytes,
+    progress: Arc<ReadProgress>,
 }
 
-impl Body for Watched {
+impl Body for MonitoredBody {
     type Data = Bytes;
     type Error = BodyError;
 
@@ -207,29 +209,29 @@ impl Body for Watched {
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
-        self.pace.asked_for_more();
-        if self.rest.is_empty() {
+        self.progress.mark_chunk_read();
+        if self.remainder.is_empty() {
             let frame = match ready!(Pin::new(&mut self.body).poll_frame(cx)) {
                 Some(Ok(frame)) => frame,
                 ended => return Poll::Ready(ended),
             };
             match frame.into_data() {
-                Ok(bytes) => self.rest = bytes,
+                Ok(bytes) => self.remainder = bytes,
                 Err(trailers) => return Poll::Ready(Some(Ok(trailers))),
             }
         }
-        let length = self.rest.len().min(PIECE_BYTES_MAX);
-        let piece = self.rest.split_to(length);
-        self.pace.taking().piece = Some((Instant::now(), length));
-        Poll::Ready(Some(Ok(Frame::data(piece))))
+        let length = self.remainder.len().min(CHUNK_BYTES_MAX);
+        let chunk = self.remainder.split_to(length);
+        self.progress.lock_state().unread_chunk = Some((Instant::now(), length));
+        Poll::Ready(Some(Ok(Frame::data(chunk))))
     }
 
     fn is_end_stream(&self) -> bool {
-        self.rest.is_empty() && self.body.is_end_stream()
+        self.remainder.is_empty() && self.body.is_end_stream()
     }
 
     fn size_hint(&self) -> SizeHint {
-        match self.rest.is_empty() {
+        match self.remainder.is_empty() {
             true => self.body.size_hint(),
             false => SizeHint::default(),
         }

@@ -1,40 +1,40 @@
-//! A call of an exported function, wherever a replica runs.
+//! Calls an exported function on a local or remote replica.
 
-use super::attempt::{Ready, prepare};
-use super::dispatch::{ATTEMPTS_MAX, noted};
+use super::attempt::{Destination, prepare};
+use super::dispatch::{ATTEMPTS_MAX, record_failure};
 use super::failure::CallFailure;
 use super::frame::{self, INVOKE_BYTES_MAX, InvokeAnswer, InvokeHead};
-use super::lost::{HELD_FOR_DEAD, held_for_dead};
 use super::mesh::{LocalService, Mesh};
+use super::node_down::{DECLARED_DOWN, wait_until_down};
+use super::routing::{Routing, TriedTargets};
 use super::target::Target;
-use super::traffic::Count;
-use super::way::{Tried, Way};
+use super::traffic::TrafficCounter;
 use orbweave_model::{NodeId, WorkloadName};
 use orbweave_net::StreamKind;
 use std::time::Duration;
 use tokio::io::AsyncWriteExt;
 use tokio::time::{Instant, timeout_at};
 
-/// Arguments, or a result.
+/// The arguments or the result of a function call.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Values {
-    /// As text in WAVE.
+    /// Values as text in WAVE, the WebAssembly Value Encoding.
     Wave(String),
-    /// In the value encoding of the component model.
+    /// Values in the component model's binary value encoding.
     Encoded(Vec<u8>),
 }
 
-/// A result and who computed it.
+/// The result of a call, and the node that produced it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Called {
-    /// The result, in the form in which the arguments were.
+    /// The result, in the same encoding as the arguments.
     pub result: Values,
-    /// The node that ran it.
+    /// The node that ran the function.
     pub node: NodeId,
 }
 
-/// Calls an exported function at the best live replica. It is asked elsewhere only
-/// while the guest certainly did not run: a function may have effects.
+/// Calls an exported function on the best live replica. The function may have side effects, so another
+/// replica is tried only if the guest certainly did not run.
 pub async fn call<M: Mesh>(
     mesh: &M,
     workload: &WorkloadName,
@@ -42,52 +42,53 @@ pub async fn call<M: Mesh>(
     args: &Values,
     deadline: Duration,
 ) -> Result<Called, CallFailure> {
-    let called = attempts(mesh, workload, function, args, Way::FROM_HERE, deadline).await;
+    let called = call_with_failover(mesh, workload, function, args, Routing::LOCAL_ORIGIN, deadline).await;
     if called.is_err() {
-        mesh.traffic().count(Count::Error);
+        mesh.traffic().count(TrafficCounter::Error);
     }
     called
 }
 
-/// The same for a call that came in here, or that a peer wants passed on.
-pub(super) async fn attempts<M: Mesh>(
+/// Tries targets in turn for a call that originated on this node or that a peer is relaying.
+pub(super) async fn call_with_failover<M: Mesh>(
     mesh: &M,
     workload: &WorkloadName,
     function: &str,
     args: &Values,
-    way: Way,
-    allowed: Duration,
+    routing: Routing,
+    time_limit: Duration,
 ) -> Result<Called, CallFailure> {
     let routes = mesh.routes();
-    let unknown = || routes.incomplete().unwrap_or_else(|| CallFailure::NoSuchWorkload(workload.clone()));
+    let unknown =
+        || routes.incomplete_failure().unwrap_or_else(|| CallFailure::NoSuchWorkload(workload.clone()));
     let entry = routes.workload(workload).ok_or_else(unknown)?;
-    let deadline = Instant::now() + allowed;
-    let mut tried = Tried::default();
-    let mut last = CallFailure::NoReplica(workload.clone());
+    let deadline = Instant::now() + time_limit;
+    let mut tried = TriedTargets::default();
+    let mut last_failure = CallFailure::NoReplica(workload.clone());
     for attempt in 1..=ATTEMPTS_MAX {
-        let Some(target) = way.choose(mesh, entry, &tried) else { break };
+        let Some(target) = routing.choose(mesh, entry, &tried) else { break };
         tried.insert(target);
-        match once(mesh, workload, function, args, target, deadline).await {
+        match call_target(mesh, workload, function, args, target, deadline).await {
             Ok(called) => {
                 if attempt > 1 {
-                    mesh.traffic().count(Count::Retry);
+                    mesh.traffic().count(TrafficCounter::Retry);
                 }
-                mesh.traffic().trust_again(target.node());
+                mesh.traffic().mark_healthy(target.node());
                 return Ok(called);
             }
             Err(failure) => {
-                let failure = noted(mesh, target, failure);
+                let failure = record_failure(mesh, target, failure);
                 if !failure.untouched() {
                     return Err(failure);
                 }
-                last = failure;
+                last_failure = failure;
             }
         }
     }
-    Err(last)
+    Err(last_failure)
 }
 
-async fn once<M: Mesh>(
+async fn call_target<M: Mesh>(
     mesh: &M,
     workload: &WorkloadName,
     function: &str,
@@ -95,50 +96,50 @@ async fn once<M: Mesh>(
     target: Target,
     deadline: Instant,
 ) -> Result<Called, CallFailure> {
-    let allowed = deadline.saturating_duration_since(Instant::now());
+    let time_limit = deadline.saturating_duration_since(Instant::now());
     let node = target.node();
-    let ready = prepare(mesh, workload, target, StreamKind::Invoke, deadline).await?;
-    let _outstanding = mesh.traffic().begin(workload, target);
-    let asked = async {
-        match ready {
-            Ready::Local(service) => {
+    let destination = prepare(mesh, workload, target, StreamKind::Invoke, deadline).await?;
+    let _outstanding = mesh.traffic().track_request(workload, target);
+    let pending_call = async {
+        match destination {
+            Destination::Local(service) => {
                 let result = match args {
-                    Values::Wave(text) => service.call(function, text, allowed).await.map(Values::Wave),
+                    Values::Wave(text) => service.call(function, text, time_limit).await.map(Values::Wave),
                     Values::Encoded(bytes) => {
-                        service.call_encoded(function, bytes, allowed).await.map(Values::Encoded)
+                        service.call_encoded(function, bytes, time_limit).await.map(Values::Encoded)
                     }
                 };
                 if result.is_ok() {
-                    mesh.traffic().answered_here(workload);
+                    mesh.traffic().record_local_response(workload);
                 }
                 result.map(|result| Called { result, node })
             }
-            Ready::Remote(send, recv) => {
+            Destination::Remote(send, recv) => {
                 tokio::select! {
                     biased;
-                    result = remote::<M>(workload, function, args, target, send, recv, allowed) => result,
-                    // Nobody can tell whether it ran.
-                    () = held_for_dead(mesh, node) => {
-                        Err(CallFailure::Broken { node, why: HELD_FOR_DEAD.to_owned() })
+                    result = call_remote::<M>(workload, function, args, target, send, recv, time_limit) => result,
+                    // It is unknown whether the function ran.
+                    () = wait_until_down(mesh, node) => {
+                        Err(CallFailure::Broken { node, why: DECLARED_DOWN.to_owned() })
                     }
                 }
             }
         }
     };
-    match timeout_at(deadline, asked).await {
+    match timeout_at(deadline, pending_call).await {
         Ok(result) => result,
-        Err(_) => Err(CallFailure::DeadlineExceeded(allowed)),
+        Err(_) => Err(CallFailure::DeadlineExceeded(time_limit)),
     }
 }
 
-async fn remote<M: Mesh>(
+async fn call_remote<M: Mesh>(
     workload: &WorkloadName,
     function: &str,
     args: &Values,
     target: Target,
     mut send: M::Send,
     mut recv: M::Recv,
-    allowed: Duration,
+    time_limit: Duration,
 ) -> Result<Called, CallFailure> {
     let node = target.node();
     let (wave, encoded) = match args {
@@ -148,24 +149,25 @@ async fn remote<M: Mesh>(
     let head = InvokeHead {
         workload: workload.clone(),
         function: function.to_owned(),
-        deadline_ms: u64::try_from(allowed.as_millis()).unwrap_or(u64::MAX),
+        deadline_ms: u64::try_from(time_limit.as_millis()).unwrap_or(u64::MAX),
         wave,
         encoded,
         relays: target.relays(),
     };
-    let bytes = frame::head_bytes(&head, INVOKE_BYTES_MAX)
-        .ok_or_else(|| CallFailure::BadRequest(format!("arguments have at most {INVOKE_BYTES_MAX} bytes")))?;
+    let bytes = frame::head_bytes(&head, INVOKE_BYTES_MAX).ok_or_else(|| {
+        CallFailure::BadRequest(format!("the arguments exceed the limit of {INVOKE_BYTES_MAX} bytes"))
+    })?;
     let broken = |e: std::io::Error| CallFailure::Broken { node, why: e.to_string() };
     send.write_all(&bytes).await.map_err(broken)?;
     send.shutdown().await.map_err(broken)?;
-    let answer: InvokeAnswer =
-        frame::read_sole_head("an answer", &mut recv, INVOKE_BYTES_MAX).await.map_err(broken)?;
-    if let Some(failure) = answer.failure {
-        return Err(CallFailure::from_wire(node, failure.code, failure.text, allowed));
+    let response: InvokeAnswer =
+        frame::read_sole_head("a response", &mut recv, INVOKE_BYTES_MAX).await.map_err(broken)?;
+    if let Some(failure) = response.failure {
+        return Err(CallFailure::from_wire(node, failure.code, failure.text, time_limit));
     }
-    let result = match answer.encoded {
+    let result = match response.encoded {
         Some(bytes) => Values::Encoded(bytes.into()),
-        None => Values::Wave(answer.wave.unwrap_or_default()),
+        None => Values::Wave(response.wave.unwrap_or_default()),
     };
-    Ok(Called { result, node: answer.node.unwrap_or(node) })
+    Ok(Called { result, node: response.node.unwrap_or(node) })
 }

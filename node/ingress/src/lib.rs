@@ -1,16 +1,15 @@
-//! HTTP ingress on every node, and calls between nodes.
+//! The HTTP ingress on every node, and function calls between nodes.
 //!
-//! Any node answers for any service: it finds the workload by host name or path
-//! ([`table`]), draws the better of two live replicas (`orbweave_scheduler::balance`),
-//! and asks it in process or over a stream to its node ([`frame`]). A route that
-//! declares `idempotent: true` has its bodies held and its requests repeated elsewhere
-//! within their deadline: when a replica dies or refuses, when its node leaves the
-//! routes, and once when it is merely slow.
+//! Any node accepts requests for any service. It finds the workload by host name or path ([`table`]), picks
+//! the better of two random live replicas (`orbweave_scheduler::balance`), and sends the request in process
+//! or over a stream to the replica's node ([`frame`]). If a route declares `idempotent: true`, bodies are
+//! buffered and requests are retried on another replica within their deadline: when a replica fails or
+//! rejects the request, when its node is removed from the route table, and once when it is only slow.
 //!
-//! A client's connection comes in by [`listener`] and `connection`, in HTTP/1 or HTTP/2, with
-//! TLS or without; `arrival` checks its requests and writes into them who asks.
+//! [`listener`] and `connection` accept client connections over HTTP/1 or HTTP/2, with or without TLS.
+//! `admission` validates each request and adds the forwarding headers that identify the client.
 
-mod arrival;
+mod admission;
 mod attempt;
 pub mod body;
 pub mod certificate;
@@ -23,13 +22,14 @@ mod host;
 mod http2;
 pub mod invoke;
 pub mod listener;
-mod lost;
 pub mod mesh;
 mod node;
+mod node_down;
 pub mod proxies;
+mod routing;
 mod server;
 pub mod serving;
-mod slow;
+mod slow_client;
 pub mod table;
 mod target;
 #[cfg(test)]
@@ -38,7 +38,6 @@ pub mod tls;
 mod traffic;
 mod upload;
 mod validity;
-mod way;
 
 pub use failure::{CallFailure, without_backtrace};
 pub use server::{ATTEMPTS_HEADER, REPLICA_HEADER};

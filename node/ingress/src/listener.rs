@@ -1,4 +1,4 @@
-//! The ports on which clients reach the ingress.
+//! Accepts client connections on the ingress ports.
 
 pub use super::connection::Door;
 
@@ -12,25 +12,26 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::warn;
 
-/// Connections have this long to finish what they have when the node goes down.
+/// Time that connections have to finish their requests when the node shuts down.
 const DRAIN_TIME_MAX: Duration = Duration::from_secs(5);
-/// A rest after `accept` failed, as it does when descriptors run out.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+/// Delay after `accept` fails, for example because file descriptors ran out.
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
 
-/// Serves HTTP on a listener until `shutdown` is done; then requests may finish.
+/// Serves HTTP on a listener until `shutdown` completes, then lets in-flight requests finish.
 pub async fn serve<M: Mesh>(
     mesh: M,
     listener: TcpListener,
-    door: Door,
+    config: Door,
     shutdown: impl Future<Output = ()> + Send,
 ) {
-    let (door, closing, tasks) = (Arc::new(door), CancellationToken::new(), TaskTracker::new());
-    let handler = connection::handler(mesh.clone(), door.clone());
+    let (config, closing, tasks) = (Arc::new(config), CancellationToken::new(), TaskTracker::new());
+    let handler = connection::handler(mesh.clone(), config.clone());
     tokio::pin!(shutdown);
     loop {
         let accept = async {
-            // Full: the backlog of the socket waits, not our memory.
-            let permit = mesh.traffic().connections.clone().acquire_owned().await;
+            // At the connection limit, new connections wait in the socket's backlog instead of using memory
+            // here.
+            let permit = mesh.traffic().connection_permits.clone().acquire_owned().await;
             (listener.accept().await, permit)
         };
         let (accepted, permit) = tokio::select! {
@@ -41,7 +42,7 @@ pub async fn serve<M: Mesh>(
         match accepted {
             Ok((socket, from)) => {
                 let connection =
-                    connection::serve(handler.clone(), door.clone(), socket, from, closing.clone());
+                    connection::serve(handler.clone(), config.clone(), socket, from, closing.clone());
                 tasks.spawn(async move {
                     let _permit = permit;
                     connection.await;
@@ -49,7 +50,7 @@ pub async fn serve<M: Mesh>(
             }
             Err(e) => {
                 warn!("the ingress cannot accept a connection: {e}");
-                sleep(ACCEPT_PAUSE).await;
+                sleep(ACCEPT_RETRY_DELAY).await;
             }
         }
     }

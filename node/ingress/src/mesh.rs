@@ -1,5 +1,5 @@
-//! What ingress needs of the node around it: a seam, so that tests drive many
-//! ingresses against one another without a network.
+//! The traits through which the ingress uses its node. They let tests connect many ingresses without a
+//! network.
 
 use super::body::IngressBody;
 use super::failure::CallFailure;
@@ -13,22 +13,22 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::watch;
 
-/// The node as ingress sees it.
+/// The ingress's interface to its node.
 pub trait Mesh: Clone + Send + Sync + 'static {
-    /// What goes out on a stream.
+    /// The sending half of a stream.
     type Send: AsyncWrite + Cancelled + Unpin + Send + 'static;
-    /// What comes in on a stream.
+    /// The receiving half of a stream.
     type Recv: AsyncRead + Unpin + Send + 'static;
     /// A service that runs on this node.
     type Service: LocalService;
 
-    /// This node.
+    /// Returns the ID of this node.
     fn id(&self) -> NodeId;
-    /// The routes as they are now.
+    /// Returns a snapshot of the route table.
     fn routes(&self) -> Arc<RouteTable>;
-    /// Changes whenever the routes do.
+    /// Returns a receiver that is notified whenever the route table changes.
     fn route_changes(&self) -> watch::Receiver<u64>;
-    /// The service of this name, while it runs here.
+    /// Returns the workload's service if it is running on this node.
     fn local(&self, workload: &WorkloadName) -> Option<Self::Service>;
     /// Opens a stream to a peer.
     fn open(
@@ -36,27 +36,27 @@ pub trait Mesh: Clone + Send + Sync + 'static {
         peer: NodeId,
         kind: StreamKind,
     ) -> impl Future<Output = Result<(Self::Send, Self::Recv), String>> + Send;
-    /// The traffic of this node.
+    /// Returns this node's traffic state and counters.
     fn traffic(&self) -> &Arc<Traffic>;
 }
 
-/// The sending half of a stream whose other end may lose interest.
+/// The sending half of a stream whose receiver can cancel it.
 pub trait Cancelled {
-    /// Done when the peer wants no more of what is sent.
+    /// Completes when the peer stops reading the stream.
     fn cancelled(&mut self) -> impl Future<Output = ()> + Send;
 }
 
 /// A service that runs on this node.
 pub trait LocalService: Send + Sync + 'static {
-    /// Handles a request in a fresh instance. The answer begins within `deadline`, and goes
-    /// on for as long as the service allows.
+    /// Handles a request in a new instance. The response must start within `deadline`, and may continue for
+    /// as long as the service allows.
     fn http(
         &self,
         request: Request<IngressBody>,
         deadline: Duration,
     ) -> impl Future<Output = Result<Response<IngressBody>, CallFailure>> + Send;
 
-    /// Calls an exported function, arguments and result in WAVE.
+    /// Calls an exported function with arguments and result in WAVE.
     fn call(
         &self,
         function: &str,
@@ -64,7 +64,7 @@ pub trait LocalService: Send + Sync + 'static {
         deadline: Duration,
     ) -> impl Future<Output = Result<String, CallFailure>> + Send;
 
-    /// Calls an exported function, arguments and result in the value encoding.
+    /// Calls an exported function with arguments and result in the binary value encoding.
     fn call_encoded(
         &self,
         function: &str,

@@ -1,4 +1,4 @@
-//! The streams and services of a real node, as the ingress sees them.
+//! Implements the ingress traits for a real node's streams and services.
 
 use super::body::{BodyError, IngressBody};
 use super::failure::CallFailure;
@@ -11,7 +11,7 @@ use std::time::Duration;
 
 impl Cancelled for SendStream {
     async fn cancelled(&mut self) {
-        // An error is a link that is gone: nobody waits there either.
+        // An error means that the link is closed, which also counts as cancellation.
         let _ = self.stopped().await;
     }
 }
@@ -24,7 +24,7 @@ impl LocalService for Service {
     ) -> Result<Response<IngressBody>, CallFailure> {
         let deadline = deadline.min(self.call_time());
         let response =
-            Service::http_stream(self, request, deadline).await.map_err(|e| failure(e, deadline))?;
+            Service::http_stream(self, request, deadline).await.map_err(|e| to_call_failure(e, deadline))?;
         let stopped = |e: orbweave_wasm::BodyError| match e.0.ended_by_host() {
             true => BodyError::from(e),
             false => CallFailure::Trapped(e.0.to_string()).into(),
@@ -34,7 +34,7 @@ impl LocalService for Service {
 
     async fn call(&self, function: &str, args: &str, deadline: Duration) -> Result<String, CallFailure> {
         let deadline = deadline.min(self.call_time());
-        Service::call(self, function, args, deadline).await.map_err(|e| failure(e, deadline))
+        Service::call(self, function, args, deadline).await.map_err(|e| to_call_failure(e, deadline))
     }
 
     async fn call_encoded(
@@ -44,20 +44,20 @@ impl LocalService for Service {
         deadline: Duration,
     ) -> Result<Vec<u8>, CallFailure> {
         let deadline = deadline.min(self.call_time());
-        let function = self.resolve(function).map_err(|e| failure(e, deadline))?;
-        Service::call_encoded(self, function, args, deadline).await.map_err(|e| failure(e, deadline))
+        let function = self.resolve(function).map_err(|e| to_call_failure(e, deadline))?;
+        Service::call_encoded(self, function, args, deadline).await.map_err(|e| to_call_failure(e, deadline))
     }
 }
 
-/// What a failed call means to a caller on another node.
-fn failure(error: CallError, allowed: Duration) -> CallFailure {
+/// Converts a runtime error into the failure that is reported to the caller.
+fn to_call_failure(error: CallError, time_limit: Duration) -> CallFailure {
     match error {
         CallError::NoSuchFunction { .. } | CallError::BadArguments(..) => {
             CallFailure::BadRequest(error.to_string())
         }
-        CallError::DeadlineExceeded => CallFailure::DeadlineExceeded(allowed),
+        CallError::DeadlineExceeded => CallFailure::DeadlineExceeded(time_limit),
         CallError::NoCapacity => CallFailure::NoCapacity(error.to_string()),
-        // Not the guest's doing: its work was moved away.
+        // The guest is not at fault: the host stopped it to move the workload.
         ended if ended.ended_by_host() => CallFailure::Ended(ended.to_string()),
         other => CallFailure::Trapped(other.to_string()),
     }

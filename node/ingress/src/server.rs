@@ -1,20 +1,20 @@
-//! From a client's request to its answer, and failures as answers.
+//! Handles client requests, and converts failures into HTTP responses.
 
-use super::arrival::{self, via};
+use super::admission::{self, via};
 use super::attempt::HttpCall;
 use super::body::{self, BodyError, Held, Holding, IngressBody};
-use super::dispatch::{self, Answer, GaveUp};
+use super::dispatch::{self, DispatchError, Dispatched};
 use super::failure::{CallFailure, without_backtrace};
 use super::forwarded::Sender;
-use super::lost::while_alive;
 use super::mesh::Mesh;
+use super::node_down::abort_on_node_down;
 use super::proxies::TrustedProxies;
-use super::slow::discarded;
+use super::routing::Routing;
+use super::slow_client::discard_on_drop;
 use super::table::{MESH_SUFFIX, RouteEntry};
 use super::target::Target;
-use super::traffic::Count;
+use super::traffic::TrafficCounter;
 use super::upload;
-use super::way::Way;
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE, EXPECT, HOST, RETRY_AFTER, VIA};
 use http::uri::Scheme;
 use http::{HeaderName, HeaderValue, Request, Response, StatusCode, Version};
@@ -24,85 +24,86 @@ use orbweave_model::limit;
 use std::sync::Arc;
 use tokio::time::{Instant, timeout_at};
 
-/// The replica that answered: the first digits of its node's id, and its slot.
+/// Response header that identifies the replica that responded: the prefix of its node's ID, and its slot.
 pub const REPLICA_HEADER: &str = "orbweave-replica";
-/// Which attempt the answer came from: 1 when the first replica gave it.
+/// Response header with the number of the attempt that produced the response, starting at 1.
 pub const ATTEMPTS_HEADER: &str = "orbweave-attempts";
-/// One word for the failure, on answers that are not a guest's.
+/// Response header with the error code, set on responses that did not come from a guest.
 pub const ERROR_HEADER: &str = "orbweave-error";
 
-/// Answers one request as it came from a client.
-pub async fn answer<M: Mesh>(
+/// Validates and handles one request from a client.
+pub async fn handle_request<M: Mesh>(
     mesh: &M,
     sender: Sender,
     proxies: &TrustedProxies,
     request: Request<Incoming>,
 ) -> Response<IngressBody> {
-    let (asks_first, version) = (request.headers().contains_key(EXPECT), request.version());
+    let (expects_continue, version) = (request.headers().contains_key(EXPECT), request.version());
     let (mut parts, body) = request.into_parts();
     let body = body.map_err(BodyError::from).boxed_unsync();
-    let (body, upload_end) = if version == Version::HTTP_2 { upload::End::of(body) } else { (body, None) };
-    let body = discarded(body, asks_first);
-    let response = match arrival::admit(&mut parts, sender, proxies) {
-        Ok(()) => answer_with(mesh, Request::from_parts(parts, body)).await,
+    let (body, upload_end) =
+        if version == Version::HTTP_2 { upload::UploadTracker::track(body) } else { (body, None) };
+    let body = discard_on_drop(body, expects_continue);
+    let response = match admission::admit(&mut parts, sender, proxies) {
+        Ok(()) => handle_admitted(mesh, Request::from_parts(parts, body)).await,
         Err((status, text)) => {
-            mesh.traffic().count(Count::Request);
-            plain(status, text)
+            mesh.traffic().count(TrafficCounter::Request);
+            error_response(status, text)
         }
     };
     match upload_end {
-        Some(end) => end.before_that_of(response).await,
+        Some(end) => end.delay_response_end(response).await,
         None if version < Version::HTTP_2 => body::with_its_length(response),
         None => response,
     }
 }
 
-/// Answers one request that was admitted, whatever its body came in.
-pub async fn answer_with<M: Mesh>(mesh: &M, request: Request<IngressBody>) -> Response<IngressBody> {
+/// Handles a request that has passed validation, independently of its transport.
+pub async fn handle_admitted<M: Mesh>(mesh: &M, request: Request<IngressBody>) -> Response<IngressBody> {
     let traffic = mesh.traffic();
-    traffic.count(Count::Request);
-    let Ok(permit) = traffic.requests.clone().try_acquire_owned() else {
-        traffic.count(Count::Error);
-        let busy = CallFailure::NoCapacity("this node has too many requests at once".to_owned());
-        return refusal(&GaveUp { failure: busy, attempts: 0 });
+    traffic.count(TrafficCounter::Request);
+    let Ok(permit) = traffic.request_permits.clone().try_acquire_owned() else {
+        traffic.count(TrafficCounter::Error);
+        let busy = CallFailure::NoCapacity("this node has too many concurrent requests".to_owned());
+        return failure_response(&DispatchError { failure: busy, attempts: 0 });
     };
-    let response = match handle(mesh, request).await {
-        Ok(answer) => passed_on(mesh, answer),
-        Err(Refused::Mesh(gave_up)) => {
-            traffic.count(Count::Error);
-            refusal(&gave_up)
+    let response = match route_request(mesh, request).await {
+        Ok(dispatched) => client_response(mesh, dispatched),
+        Err(RequestError::Mesh(error)) => {
+            traffic.count(TrafficCounter::Error);
+            failure_response(&error)
         }
-        Err(Refused::Client(status, text)) => plain(status, text),
+        Err(RequestError::Client(status, text)) => error_response(status, text),
     };
     response.map(|body| body::guarded(body, permit))
 }
 
-/// Why there is no answer of a guest.
-enum Refused {
-    /// The mesh could not answer.
-    Mesh(GaveUp),
-    /// The request is not one to answer.
+/// The reason why a request got no response from a guest.
+enum RequestError {
+    /// The mesh could not obtain a response.
+    Mesh(DispatchError),
+    /// The client's request is invalid or matches no route.
     Client(StatusCode, String),
 }
 
-impl From<GaveUp> for Refused {
-    fn from(gave_up: GaveUp) -> Self {
-        Self::Mesh(gave_up)
+impl From<DispatchError> for RequestError {
+    fn from(error: DispatchError) -> Self {
+        Self::Mesh(error)
     }
 }
 
-async fn handle<M: Mesh>(mesh: &M, request: Request<IngressBody>) -> Result<Answer, Refused> {
+async fn route_request<M: Mesh>(mesh: &M, request: Request<IngressBody>) -> Result<Dispatched, RequestError> {
     let arrived = Instant::now();
     let (parts, body) = request.into_parts();
     let host = parts.headers.get(HOST).and_then(|h| h.to_str().ok()).map(str::to_owned);
     let routes = mesh.routes();
     let Some(entry) = routes.find(host.as_deref(), parts.uri.path()) else {
-        if let Some(failure) = routes.incomplete() {
-            return Err(GaveUp { failure, attempts: 0 }.into());
+        if let Some(failure) = routes.incomplete_failure() {
+            return Err(DispatchError { failure, attempts: 0 }.into());
         }
-        return Err(Refused::Client(
+        return Err(RequestError::Client(
             StatusCode::NOT_FOUND,
-            no_such_service(host.as_deref(), parts.uri.path()),
+            no_route_message(host.as_deref(), parts.uri.path()),
         ));
     };
     if declared_length(&parts.headers).is_some_and(|n| n > limit::BODY_BYTES_MAX as u64) {
@@ -120,124 +121,128 @@ async fn handle<M: Mesh>(mesh: &M, request: Request<IngressBody>) -> Result<Answ
     };
     let deadline = arrived + entry.deadline;
     if entry.idempotent() {
-        repeatable(mesh, entry, call, body, deadline).await
+        handle_idempotent(mesh, entry, call, body, deadline).await
     } else {
-        let body = if call.headers.contains_key(EXPECT) { upload::with_leave(body).await } else { body };
+        let body = if call.headers.contains_key(EXPECT) { upload::send_continue(body).await } else { body };
         let (body, too_long) = body::limited(body, limit::BODY_BYTES_MAX);
-        // Boxed: it is large, and would be copied with each future around it.
-        let once = Box::pin(dispatch::once(mesh, entry, &call, body, Way::FROM_HERE, deadline));
+        // Boxed, because this future is large and would be copied with each enclosing future.
+        let sending =
+            Box::pin(dispatch::send_at_most_once(mesh, entry, &call, body, Routing::LOCAL_ORIGIN, deadline));
         tokio::select! {
             biased;
             () = too_long => Err(too_large()),
-            answer = once => Ok(answer.map_err(GaveUp::unrepeated)?),
+            answer = sending => Ok(answer.map_err(DispatchError::note_not_retried)?),
         }
     }
 }
 
-/// Holds the body and sends it as often as it takes.
-async fn repeatable<M: Mesh>(
+/// Buffers the body of an idempotent request and dispatches the request with retries.
+async fn handle_idempotent<M: Mesh>(
     mesh: &M,
     entry: &RouteEntry,
     mut call: HttpCall,
     body: IngressBody,
     deadline: Instant,
-) -> Result<Answer, Refused> {
-    let held = Held::new(mesh.traffic().held.clone(), limit::BODY_BYTES_MAX).collect(body);
-    let (bytes, _share) = match timeout_at(deadline, held).await {
-        Ok(Ok(Holding::Whole(bytes, share))) => (bytes, share),
+) -> Result<Dispatched, RequestError> {
+    let buffering = Held::new(mesh.traffic().buffer_budget_kib.clone(), limit::BODY_BYTES_MAX).collect(body);
+    let (bytes, _permit) = match timeout_at(deadline, buffering).await {
+        Ok(Ok(Holding::Whole(bytes, permit))) => (bytes, permit),
         Ok(Ok(Holding::NoRoom(_))) => {
-            let failure = CallFailure::NoCapacity("this node holds too many bodies at once".to_owned());
-            return Err(GaveUp { failure, attempts: 0 }.into());
+            let failure = CallFailure::NoCapacity("this node is buffering too many bodies".to_owned());
+            return Err(DispatchError { failure, attempts: 0 }.into());
         }
         Ok(Ok(Holding::TooLong(_))) => return Err(too_large()),
         Ok(Err(e)) => {
-            return Err(Refused::Client(StatusCode::BAD_REQUEST, format!("the body broke off: {e}")));
+            return Err(RequestError::Client(
+                StatusCode::BAD_REQUEST,
+                format!("cannot read the request body: {e}"),
+            ));
         }
         Err(_) => {
             let text = "the body did not arrive in time".to_owned();
-            return Err(Refused::Client(StatusCode::REQUEST_TIMEOUT, text));
+            return Err(RequestError::Client(StatusCode::REQUEST_TIMEOUT, text));
         }
     };
-    // The body is whole now, however it came in. Only this header tells a guest on another node its length.
+    // The body is fully buffered, so its length is known. A guest on another node gets the length only from
+    // this header.
     if !bytes.is_empty() || call.headers.contains_key(CONTENT_LENGTH) {
         call.headers.insert(CONTENT_LENGTH, HeaderValue::from(bytes.len()));
     }
-    Ok(dispatch::repeatable(mesh, Arc::new(call), bytes, entry.deadline, deadline).await?)
+    Ok(dispatch::send_with_retries(mesh, Arc::new(call), bytes, entry.deadline, deadline).await?)
 }
 
 fn declared_length(headers: &http::HeaderMap) -> Option<u64> {
     headers.get(CONTENT_LENGTH)?.to_str().ok()?.parse().ok()
 }
 
-fn too_large() -> Refused {
-    Refused::Client(StatusCode::PAYLOAD_TOO_LARGE, body::too_long())
+fn too_large() -> RequestError {
+    RequestError::Client(StatusCode::PAYLOAD_TOO_LARGE, body::too_long_message())
 }
 
-fn no_such_service(host: Option<&str>, path: &str) -> String {
-    let shown = |text: &str| text.chars().take(200).collect::<String>();
+fn no_route_message(host: Option<&str>, path: &str) -> String {
+    let truncate = |text: &str| text.chars().take(200).collect::<String>();
     format!(
-        "no service here answers for host {:?} and path {:?}.\n\
-         A request finds its service by the Host header (without port, in any case) and by the longest \
-         path that its route names. A workload without a route is reached by `orbweave call` alone.\n\
-         `orbweave get` lists the workloads and their routes.",
-        shown(host.unwrap_or("")),
-        shown(path),
+        "no service matches host {:?} and path {:?}.\nRequests are routed by the Host header (ignoring port \
+         and case) and by the longest matching route path. A workload without a route can be reached only \
+         with `orbweave call`.\n`orbweave get` lists the workloads and their routes.",
+        truncate(host.unwrap_or("")),
+        truncate(path),
     )
 }
 
-/// The guest's answer, with who gave it.
-fn passed_on<M: Mesh>(mesh: &M, answer: Answer) -> Response<IngressBody> {
-    let node = answer.target.node();
+/// Prepares the guest's response for the client, adding the headers that identify the replica and attempt.
+fn client_response<M: Mesh>(mesh: &M, dispatched: Dispatched) -> Response<IngressBody> {
+    let node = dispatched.target.node();
     let mut response = match node == mesh.id() {
-        true => answer.response,
-        false => answer.response.map(|body| while_alive(mesh, node, body)),
+        true => dispatched.response,
+        false => dispatched.response.map(|body| abort_on_node_down(mesh, node, body)),
     };
-    // RFC 9110, section 8.6. Clients of HTTP/2 take a length that no body follows for an error.
+    // RFC 9110, section 8.6. HTTP/2 clients treat a content length without a body as an error.
     if response.status() == StatusCode::NO_CONTENT {
         response.headers_mut().remove(CONTENT_LENGTH);
     }
-    let replica = match answer.target {
+    let replica = match dispatched.target {
         Target::Replica(replica) => format!("{}/{}", node.short(), replica.slot),
-        Target::Beyond { .. } => format!("{}/beyond", node.short()),
+        Target::Relay { .. } => format!("{}/beyond", node.short()),
     };
     if let Ok(value) = HeaderValue::try_from(replica) {
         response.headers_mut().insert(const { HeaderName::from_static(REPLICA_HEADER) }, value);
     }
     response
         .headers_mut()
-        .insert(const { HeaderName::from_static(ATTEMPTS_HEADER) }, HeaderValue::from(answer.attempt));
+        .insert(const { HeaderName::from_static(ATTEMPTS_HEADER) }, HeaderValue::from(dispatched.attempt));
     response.headers_mut().append(VIA, via(Version::HTTP_11));
     response
 }
 
-/// A failure of the mesh as an answer.
-fn refusal(gave_up: &GaveUp) -> Response<IngressBody> {
-    let status = gave_up.failure.status();
-    let mut response = plain(status, for_clients(&gave_up.failure));
+/// Converts a dispatch failure into an HTTP response.
+fn failure_response(error: &DispatchError) -> Response<IngressBody> {
+    let status = error.failure.status();
+    let mut response = error_response(status, client_message(&error.failure));
     let headers = response.headers_mut();
-    headers.insert(ERROR_HEADER, HeaderValue::from_static(gave_up.failure.word()));
-    headers.insert(ATTEMPTS_HEADER, HeaderValue::from(gave_up.attempts));
+    headers.insert(ERROR_HEADER, HeaderValue::from_static(error.failure.word()));
+    headers.insert(ATTEMPTS_HEADER, HeaderValue::from(error.attempts));
     if status == StatusCode::SERVICE_UNAVAILABLE {
         headers.insert(RETRY_AFTER, HeaderValue::from_static("1"));
     }
     response
 }
 
-fn for_clients(failure: &CallFailure) -> String {
+fn client_message(failure: &CallFailure) -> String {
     without_backtrace(&failure.to_string()).to_owned()
 }
 
-fn plain(status: StatusCode, text: String) -> Response<IngressBody> {
+fn error_response(status: StatusCode, text: String) -> Response<IngressBody> {
     let mut response = Response::new(body::full(text + "\n"));
     *response.status_mut() = status;
     let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static("text/plain; charset=utf-8"));
-    headers.insert(ERROR_HEADER, HeaderValue::from_static(word(status)));
+    headers.insert(ERROR_HEADER, HeaderValue::from_static(error_code(status)));
     response
 }
 
-/// One word for what is wrong with a client's request.
-fn word(status: StatusCode) -> &'static str {
+/// Returns the `orbweave-error` code for an invalid client request.
+fn error_code(status: StatusCode) -> &'static str {
     match status {
         StatusCode::NOT_FOUND => "no-route",
         StatusCode::REQUEST_TIMEOUT => "deadline-exceeded",
@@ -252,9 +257,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_client_learns_why_a_guest_stopped_and_not_where() {
+    fn clients_see_the_trap_reason_without_the_backtrace() {
         let trap = "wasm trap: unreachable; error while executing at wasm backtrace:\n    0: shop!pay";
-        let said = for_clients(&CallFailure::Trapped(trap.to_owned()));
-        assert_eq!(said, "the guest stopped: wasm trap: unreachable");
+        let message = client_message(&CallFailure::Trapped(trap.to_owned()));
+        assert_eq!(message, "the guest stopped: wasm trap: unreachable");
     }
 }

@@ -1,6 +1,6 @@
-//! The route table: which workload a request is for, and where its replicas run.
+//! The route table, which maps requests to workloads and workloads to their replicas.
 //!
-//! The driver makes a new table whenever the view changes; readers hold a snapshot.
+//! The driver builds a new table whenever its view of the mesh changes. Readers hold a snapshot.
 
 use crate::failure::CallFailure;
 use orbweave_model::{NodeId, WorkloadName};
@@ -9,28 +9,27 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Hosts that end so belong to the mesh; a route that names neither host nor path is
-/// reached as `<workload>.mesh`. Manifests cannot have such a route; a specification that was made
-/// otherwise may.
+/// Suffix of the mesh's own host names. A route with neither a host nor a path is reached as
+/// `<workload>.mesh`. Manifests cannot define such a route, but a specification created by other means can.
 pub const MESH_SUFFIX: &str = ".mesh";
 
 /// A running replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Replica {
-    /// The node that holds it.
+    /// The node that runs the replica.
     pub node: NodeId,
-    /// Its slot.
+    /// The replica's slot number.
     pub slot: u32,
-    /// The measured round trip to that node; zero for this node.
+    /// The measured round-trip time to the replica's node, in microseconds. Zero for the local node.
     pub rtt_us: u32,
 }
 
-/// How requests find a workload.
+/// The host and path that route HTTP requests to a workload.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct HttpRoute {
     /// The host name, without port.
     pub host: Option<String>,
-    /// The beginning of the path, in whole segments.
+    /// The path prefix, matched in whole segments.
     pub path: Option<String>,
     /// Whether a request may be sent again to another replica.
     pub idempotent: bool,
@@ -39,36 +38,36 @@ pub struct HttpRoute {
 /// A workload and its live replicas.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RouteEntry {
-    /// The workload.
+    /// The name of the workload.
     pub name: WorkloadName,
-    /// How requests find it; `None` when only its functions are called.
+    /// The HTTP route, or `None` if the workload is only reached through function calls.
     pub http: Option<HttpRoute>,
-    /// The time that a request has, retries included.
+    /// The time limit of a request, including retries.
     pub deadline: Duration,
-    /// Replicas that run on live nodes of this zone; the table keeps them in order.
+    /// The replicas on live nodes in this zone. The route table keeps them sorted.
     pub replicas: Vec<Replica>,
-    /// Nodes through which replicas in other zones are reached, the best first.
+    /// The relay nodes through which replicas in other zones are reached, best first.
     pub beyond: Vec<NodeId>,
 }
 
 impl RouteEntry {
-    /// Whether a request may be sent again to another replica.
+    /// Returns whether a request may be retried on another replica.
     pub fn idempotent(&self) -> bool {
         self.http.as_ref().is_some_and(|http| http.idempotent)
     }
 
-    /// Whether this slot runs on this node.
+    /// Returns whether `node` runs the replica in `slot`.
     pub fn has(&self, node: NodeId, slot: u32) -> bool {
         self.replicas.binary_search_by_key(&(node, slot), |r| (r.node, r.slot)).is_ok()
     }
 
-    /// Whether this node still has a replica.
+    /// Returns whether `node` runs any replica of the workload.
     pub fn runs_on(&self, node: NodeId) -> bool {
         self.replicas.iter().any(|r| r.node == node)
     }
 }
 
-/// All workloads, in order of their names, and the nodes that are held for dead.
+/// The routes of all workloads, sorted by name, and the set of nodes that are declared down.
 #[derive(Debug, Clone, Default)]
 pub struct RouteTable {
     entries: Vec<Arc<RouteEntry>>,
@@ -77,7 +76,7 @@ pub struct RouteTable {
 }
 
 impl RouteTable {
-    /// A table of these workloads.
+    /// Creates a table from the given entries.
     pub fn new(entries: impl IntoIterator<Item = RouteEntry>) -> Self {
         let mut entries: Vec<_> = entries
             .into_iter()
@@ -93,64 +92,64 @@ impl RouteTable {
         Self { entries, ..Self::default() }
     }
 
-    /// The same, with the nodes that are held for dead.
+    /// Sets the nodes that are declared down.
     #[must_use]
     pub fn with_down(self, down: BTreeSet<NodeId>) -> Self {
         Self { down, ..self }
     }
 
-    /// The same table, marked by whether the node has learned the mesh's workloads since it started.
+    /// Sets whether the node has received all of the mesh's workloads since it started.
     #[doc(hidden)]
     #[must_use]
     pub fn with_caught_up(self, has_caught_up: bool) -> Self {
         Self { is_incomplete: !has_caught_up, ..self }
     }
 
-    /// The failure for a workload or route that is not in the table, if it may exist nonetheless.
-    pub(crate) fn incomplete(&self) -> Option<CallFailure> {
-        let why = "this node has just started and does not know all workloads yet";
+    /// Returns the failure for a missing workload or route if the table may still be incomplete.
+    pub(crate) fn incomplete_failure(&self) -> Option<CallFailure> {
+        let why = "this node has just started and has not received all workloads yet";
         self.is_incomplete.then(|| CallFailure::NoCapacity(why.to_owned()))
     }
 
-    /// Whether this node is held for dead. One that merely drains is not: it finishes
-    /// what it has.
+    /// Returns whether `node` is declared down. A draining node is not down, because it finishes its
+    /// requests.
     pub fn is_down(&self, node: NodeId) -> bool {
         self.down.contains(&node)
     }
 
-    /// The workload of this name.
+    /// Returns the entry of the named workload.
     pub fn workload(&self, name: &WorkloadName) -> Option<&Arc<RouteEntry>> {
         let i = self.entries.binary_search_by(|e| e.name.cmp(name)).ok()?;
         self.entries.get(i)
     }
 
-    /// Another workload that names the same host and path as this route would, and both
-    /// in words.
+    /// Returns another workload whose route has the same host and path as `http`, together with the formatted
+    /// route.
     pub fn rival(&self, name: &WorkloadName, http: &HttpRoute) -> Option<(&WorkloadName, String)> {
-        let wanted = place(name, http);
-        let same = |e: &&Arc<RouteEntry>| {
-            e.name != *name && e.http.as_ref().is_some_and(|http| place(&e.name, http) == wanted)
+        let wanted = route_key(name, http);
+        let conflicts = |e: &&Arc<RouteEntry>| {
+            e.name != *name && e.http.as_ref().is_some_and(|http| route_key(&e.name, http) == wanted)
         };
-        self.entries.iter().find(same).map(|e| (&e.name, shown(&wanted)))
+        self.entries.iter().find(conflicts).map(|e| (&e.name, format_route(&wanted)))
     }
 
-    /// What more than one workload names: they were submitted on two sides of a partition.
+    /// Returns the routes that more than one workload uses. Such workloads were submitted on different sides
+    /// of a partition.
     pub fn conflicts(&self) -> Vec<Conflict> {
-        let mut by_place: BTreeMap<Place, Vec<WorkloadName>> = BTreeMap::new();
+        let mut by_key: BTreeMap<RouteKey, Vec<WorkloadName>> = BTreeMap::new();
         for entry in &self.entries {
             if let Some(http) = &entry.http {
-                by_place.entry(place(&entry.name, http)).or_default().push(entry.name.clone());
+                by_key.entry(route_key(&entry.name, http)).or_default().push(entry.name.clone());
             }
         }
-        let shared = by_place.into_iter().filter(|(_, workloads)| workloads.len() > 1);
-        shared.map(|(place, workloads)| Conflict { place: shown(&place), workloads }).collect()
+        let shared = by_key.into_iter().filter(|(_, workloads)| workloads.len() > 1);
+        shared.map(|(key, workloads)| Conflict { place: format_route(&key), workloads }).collect()
     }
 
-    /// The workload that a request for this host (as in the header) and path is for.
-    /// A route that names the host goes before one that does not; then the longest
-    /// path wins; then the first name.
+    /// Returns the workload for a request's `Host` header and path. A route with a host takes precedence over
+    /// one without, then the longest path wins, then the first workload by name.
     pub fn find(&self, host: Option<&str>, path: &str) -> Option<&Arc<RouteEntry>> {
-        let host = host.map(host_name);
+        let host = host.map(normalize_host);
         self.entries
             .iter()
             .filter_map(|e| Some((rank(e, host.as_deref(), path)?, e)))
@@ -159,19 +158,19 @@ impl RouteTable {
     }
 }
 
-/// A host and a path that more than one workload names.
+/// A route that more than one workload uses.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Conflict {
-    /// The host and the path, as people write them.
+    /// The route's host and path, formatted for display.
     pub place: String,
-    /// The workloads in order of their names; the first answers.
+    /// The workloads, sorted by name. The first one receives the requests.
     pub workloads: Vec<WorkloadName>,
 }
 
-/// The host and the path that a route stands for; `None` stands for any host.
-type Place = (Option<String>, String);
+/// The normalized host and path of a route. A host of `None` matches any host.
+type RouteKey = (Option<String>, String);
 
-fn place(name: &WorkloadName, http: &HttpRoute) -> Place {
+fn route_key(name: &WorkloadName, http: &HttpRoute) -> RouteKey {
     let host = match (&http.host, &http.path) {
         (Some(host), _) => Some(host.to_ascii_lowercase()),
         (None, None) => Some(format!("{name}{MESH_SUFFIX}")),
@@ -180,11 +179,12 @@ fn place(name: &WorkloadName, http: &HttpRoute) -> Place {
     (host, http.path.as_deref().unwrap_or_default().trim_end_matches('/').to_owned())
 }
 
-fn shown((host, path): &Place) -> String {
+fn format_route((host, path): &RouteKey) -> String {
     format!("{}{}", host.as_deref().unwrap_or("*"), if path.is_empty() { "/" } else { path })
 }
 
-/// How well a route matches: by host first, then by length of path.
+/// Ranks how well a route matches a request, first by host and then by path length. Returns `None` if it does
+/// not match.
 fn rank(entry: &RouteEntry, host: Option<&str>, path: &str) -> Option<(bool, usize)> {
     let http = entry.http.as_ref()?;
     let host_matches = match &http.host {
@@ -195,21 +195,22 @@ fn rank(entry: &RouteEntry, host: Option<&str>, path: &str) -> Option<(bool, usi
         None => false,
     };
     let path_length = match &http.path {
-        Some(prefix) => under(prefix, path)?,
+        Some(prefix) => match_path_prefix(prefix, path)?,
         None => 0,
     };
     Some((host_matches, path_length))
 }
 
-/// The length of the prefix when the path lies under it: `/a` holds `/a` and `/a/b`, not `/ab`.
-fn under(prefix: &str, path: &str) -> Option<usize> {
+/// Returns the length of `prefix` if it matches `path` in whole segments: `/a` matches `/a` and `/a/b`, but
+/// not `/ab`.
+fn match_path_prefix(prefix: &str, path: &str) -> Option<usize> {
     let prefix = prefix.trim_end_matches('/');
     let rest = path.strip_prefix(prefix)?;
     (rest.is_empty() || rest.starts_with('/')).then_some(prefix.len())
 }
 
-/// The host of a `Host` header: lower case, without port, without the root's dot.
-fn host_name(header: &str) -> String {
+/// Normalizes a `Host` header: converts it to lower case and removes the port and any trailing dot.
+fn normalize_host(header: &str) -> String {
     let end = match header.rfind(']') {
         Some(bracket) => bracket + 1,
         None => header.find(':').unwrap_or(header.len()),
@@ -235,7 +236,7 @@ mod tests {
         }
     }
 
-    fn found(table: &RouteTable, host: &str, path: &str) -> Option<String> {
+    fn find_name(table: &RouteTable, host: &str, path: &str) -> Option<String> {
         table.find(Some(host), path).map(|e| e.name.to_string())
     }
 
@@ -243,9 +244,9 @@ mod tests {
     fn a_host_matches_in_any_case_and_with_any_port() {
         let table = RouteTable::new([entry("hello", Some("Hello.Mesh"), None)]);
         for host in ["hello.mesh", "HELLO.mesh:8080", "hello.mesh.", "hello.mesh.:1"] {
-            assert_eq!(found(&table, host, "/x").as_deref(), Some("hello"), "{host}");
+            assert_eq!(find_name(&table, host, "/x").as_deref(), Some("hello"), "{host}");
         }
-        assert_eq!(found(&table, "hello.mesh.evil", "/"), None);
+        assert_eq!(find_name(&table, "hello.mesh.evil", "/"), None);
         assert_eq!(table.find(None, "/"), None);
     }
 
@@ -256,22 +257,22 @@ mod tests {
             entry("ab", None, Some("/a/b/")),
             entry("host", Some("h"), None),
         ]);
-        assert_eq!(found(&table, "x", "/a").as_deref(), Some("a"));
-        assert_eq!(found(&table, "x", "/a/b/c").as_deref(), Some("ab"));
-        assert_eq!(found(&table, "x", "/a/bc").as_deref(), Some("a"));
-        assert_eq!(found(&table, "x", "/ab"), None);
-        assert_eq!(found(&table, "h", "/a/b").as_deref(), Some("host"));
+        assert_eq!(find_name(&table, "x", "/a").as_deref(), Some("a"));
+        assert_eq!(find_name(&table, "x", "/a/b/c").as_deref(), Some("ab"));
+        assert_eq!(find_name(&table, "x", "/a/bc").as_deref(), Some("a"));
+        assert_eq!(find_name(&table, "x", "/ab"), None);
+        assert_eq!(find_name(&table, "h", "/a/b").as_deref(), Some("host"));
     }
 
     #[test]
     fn a_route_without_host_and_path_is_reached_by_the_name_of_its_workload() {
         let table = RouteTable::new([entry("hello", None, None)]);
-        assert_eq!(found(&table, "hello.mesh:80", "/").as_deref(), Some("hello"));
-        assert_eq!(found(&table, "hello", "/"), None);
+        assert_eq!(find_name(&table, "hello.mesh:80", "/").as_deref(), Some("hello"));
+        assert_eq!(find_name(&table, "hello", "/"), None);
     }
 
     #[test]
-    fn one_place_in_two_routes_is_a_conflict_and_another_path_is_none() {
+    fn routes_conflict_only_if_host_and_path_are_equal() {
         let table = RouteTable::new([
             entry("b", Some("Shop.mesh"), None),
             entry("a", Some("shop.mesh"), Some("/")),
@@ -282,32 +283,43 @@ mod tests {
         let names = |names: &[&str]| names.iter().map(|n| n.parse().unwrap()).collect::<Vec<WorkloadName>>();
         let conflict = Conflict { place: "shop.mesh/".to_owned(), workloads: names(&["a", "b"]) };
         assert_eq!(table.conflicts(), [conflict]);
-        assert_eq!(found(&table, "shop.mesh", "/x").as_deref(), Some("a"), "the first by name answers");
-        let rival = |name: &str, host: Option<&str>, path: Option<&str>| {
+        assert_eq!(
+            find_name(&table, "shop.mesh", "/x").as_deref(),
+            Some("a"),
+            "the first workload by name receives the request"
+        );
+        let conflict_with = |name: &str, host: Option<&str>, path: Option<&str>| {
             let wanted = entry(name, host, path);
             let found = table.rival(&wanted.name, wanted.http.as_ref().unwrap());
-            found.map(|(name, place)| format!("{name} {place}"))
+            found.map(|(name, route)| format!("{name} {route}"))
         };
-        assert_eq!(rival("c", Some("SHOP.mesh"), Some("/api/")).as_deref(), Some("api shop.mesh/api"));
-        assert_eq!(rival("c", Some("hello.mesh"), None).as_deref(), Some("hello hello.mesh/"));
-        assert_eq!(rival("c", None, Some("/p")).as_deref(), Some("paths */p"));
-        assert_eq!(rival("api", Some("shop.mesh"), Some("/api")), None, "it may be deployed again");
-        assert_eq!(rival("c", Some("shop.mesh"), Some("/other")), None);
-        assert_eq!(rival("c", None, None), None);
+        assert_eq!(
+            conflict_with("c", Some("SHOP.mesh"), Some("/api/")).as_deref(),
+            Some("api shop.mesh/api")
+        );
+        assert_eq!(conflict_with("c", Some("hello.mesh"), None).as_deref(), Some("hello hello.mesh/"));
+        assert_eq!(conflict_with("c", None, Some("/p")).as_deref(), Some("paths */p"));
+        assert_eq!(
+            conflict_with("api", Some("shop.mesh"), Some("/api")),
+            None,
+            "a workload does not conflict with itself"
+        );
+        assert_eq!(conflict_with("c", Some("shop.mesh"), Some("/other")), None);
+        assert_eq!(conflict_with("c", None, None), None);
     }
 
     #[test]
-    fn odd_hosts_match_nothing_and_do_no_harm() {
+    fn malformed_hosts_match_nothing() {
         let table = RouteTable::new([entry("hello", Some("hello.mesh"), None)]);
         for host in ["", ":", "]", "[::1]:80", "[", "ü:ü", "."] {
-            assert_eq!(found(&table, host, "/"), None, "{host:?}");
+            assert_eq!(find_name(&table, host, "/"), None, "{host:?}");
         }
     }
 
     #[test]
     fn a_workload_without_route_is_found_by_name_only() {
         let table = RouteTable::new([RouteEntry { http: None, ..entry("quiet", None, None) }]);
-        assert_eq!(found(&table, "quiet.mesh", "/"), None);
+        assert_eq!(find_name(&table, "quiet.mesh", "/"), None);
         assert!(table.workload(&"quiet".parse().unwrap()).is_some());
     }
 }

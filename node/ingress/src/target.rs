@@ -4,51 +4,51 @@ use super::failure::CallFailure;
 use super::table::{Replica, RouteEntry};
 use orbweave_model::NodeId;
 
-/// Whom one attempt asks.
+/// The destination of one attempt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Target {
     /// A replica in this zone.
     Replica(Replica),
-    /// A node that passes the request on to another zone.
-    Beyond {
-        /// The node.
+    /// A node that relays the request to another zone.
+    Relay {
+        /// The relay node.
         node: NodeId,
-        /// How many nodes may pass the request on, this one among them.
+        /// Number of nodes that may relay the request, including this one.
         relays: u8,
     },
 }
 
 impl Target {
-    /// The node that is asked.
+    /// Returns the node that the request is sent to.
     pub fn node(self) -> NodeId {
         match self {
             Self::Replica(replica) => replica.node,
-            Self::Beyond { node, .. } => node,
+            Self::Relay { node, .. } => node,
         }
     }
 
-    /// What the head of the request says of passing it on.
+    /// Returns the value of the request head's `relays` field.
     pub fn relays(self) -> Option<u8> {
         match self {
             Self::Replica(_) => None,
-            Self::Beyond { relays, .. } => Some(relays),
+            Self::Relay { relays, .. } => Some(relays),
         }
     }
 
-    /// Whether the routes still lead to this node.
-    pub fn is_in(self, entry: &RouteEntry) -> bool {
+    /// Returns whether `entry` still lists this target's node.
+    pub fn is_listed_in(self, entry: &RouteEntry) -> bool {
         match self {
             Self::Replica(replica) => entry.runs_on(replica.node),
-            Self::Beyond { node, .. } => entry.beyond.contains(&node),
+            Self::Relay { node, .. } => entry.beyond.contains(&node),
         }
     }
 
-    /// A failure of this attempt, as its caller is told: where another zone was to answer,
-    /// it says so.
-    pub fn explained(self, failure: CallFailure) -> CallFailure {
+    /// Converts a failure of this target into the failure reported to the caller. For a relay, the result
+    /// states that the remote zone could not be reached.
+    pub fn contextualize_failure(self, failure: CallFailure) -> CallFailure {
         let why = match (self, &failure) {
-            (Self::Beyond { .. }, CallFailure::NotHere) => "it knows of none".to_owned(),
-            (Self::Beyond { .. }, CallFailure::Unreachable { beyond: false, why, .. }) => {
+            (Self::Relay { .. }, CallFailure::NotHere) => "it has no route to a replica".to_owned(),
+            (Self::Relay { .. }, CallFailure::Unreachable { beyond: false, why, .. }) => {
                 format!("it cannot be reached: {why}")
             }
             _ => return failure,

@@ -1,5 +1,5 @@
-//! TLS at the ingress, with the operator's certificate. It is read anew when its files change:
-//! connections that are open keep theirs, new ones get the new one.
+//! TLS for the ingress, using the operator's certificate. The certificate is reloaded when its files change.
+//! Open connections keep the old certificate, and new connections get the new one.
 
 use super::certificate::{Certificate, CertificateError, CertificateFiles, Stamp};
 use arc_swap::ArcSwap;
@@ -14,27 +14,27 @@ use tokio::time::sleep;
 use tokio_rustls::TlsAcceptor;
 use tracing::{info, warn};
 
-/// HTTP/2, as a client and we agree on it within the handshake.
+/// The ALPN protocol identifier of HTTP/2.
 pub const ALPN_HTTP_2: &[u8] = b"h2";
 const ALPN_HTTP_1: &[u8] = b"http/1.1";
-/// Between two looks at the files. A change counts when the next look finds no other: the two
-/// files are seldom written at once.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// Interval between checks of the certificate files. A change is applied only after a check finds no further
+/// change, because the two files are rarely written at the same time.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A certificate that is served, and where it came from.
+/// The TLS configuration of the ingress: the current certificate and the files that it was loaded from.
 pub struct Tls {
     files: CertificateFiles,
     provider: Arc<CryptoProvider>,
-    served: Arc<Served>,
+    current: Arc<CurrentCertificate>,
     stamp: Stamp,
     acceptor: TlsAcceptor,
 }
 
-/// What new connections get.
+/// The certificate presented to new connections.
 #[derive(Debug)]
-struct Served(ArcSwap<Certificate>);
+struct CurrentCertificate(ArcSwap<Certificate>);
 
-impl ResolvesServerCert for Served {
+impl ResolvesServerCert for CurrentCertificate {
     fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         Some(self.0.load().pair.clone())
     }
@@ -46,9 +46,9 @@ impl Tls {
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let stamp = files.stamp();
         let certificate = files.read(&provider)?;
-        // Not refused: the node has more to do than this, and its clock may be wrong.
-        warn_of_dates(&files, &certificate);
-        let served = Arc::new(Served(ArcSwap::from_pointee(certificate)));
+        // Only warn: the node has other work to do, and its clock may be wrong.
+        warn_if_outside_validity(&files, &certificate);
+        let current = Arc::new(CurrentCertificate(ArcSwap::from_pointee(certificate)));
         let mut config = ServerConfig::builder_with_provider(provider.clone())
             .with_safe_default_protocol_versions()
             .map_err(|e| CertificateError::Content {
@@ -56,77 +56,77 @@ impl Tls {
                 what: format!("cannot be served: {e}"),
             })?
             .with_no_client_auth()
-            .with_cert_resolver(served.clone());
+            .with_cert_resolver(current.clone());
         config.alpn_protocols = vec![ALPN_HTTP_2.to_vec(), ALPN_HTTP_1.to_vec()];
-        Ok(Self { files, provider, served, stamp, acceptor: TlsAcceptor::from(Arc::new(config)) })
+        Ok(Self { files, provider, current, stamp, acceptor: TlsAcceptor::from(Arc::new(config)) })
     }
 
-    /// What agrees with clients on keys, and on HTTP/2 or HTTP/1.1.
+    /// Returns the acceptor, which performs the TLS handshake and negotiates HTTP/2 or HTTP/1.1.
     pub fn acceptor(&self) -> TlsAcceptor {
         self.acceptor.clone()
     }
 
-    /// Watches the files and takes over what is written there, for as long as it is polled.
+    /// Watches the files and reloads the certificate when they change. Runs until the future is dropped.
     pub async fn follow(self) {
-        let (mut read, mut seen) = (self.stamp, self.stamp);
-        let mut warned = self.is_over();
+        let (mut loaded, mut previous) = (self.stamp, self.stamp);
+        let mut warned = self.is_expired();
         loop {
-            sleep(LOOK_EVERY).await;
-            if self.is_over() && !warned {
-                warn_of_dates(&self.files, &self.served.0.load());
+            sleep(POLL_INTERVAL).await;
+            if self.is_expired() && !warned {
+                warn_if_outside_validity(&self.files, &self.current.0.load());
             }
-            warned = self.is_over();
+            warned = self.is_expired();
             let files = self.files.clone();
             let Ok(found) = spawn_blocking(move || files.stamp()).await else { return };
-            if found != read && found == seen {
-                read = found;
-                self.renew().await;
+            if found != loaded && found == previous {
+                loaded = found;
+                self.reload().await;
             }
-            seen = found;
+            previous = found;
         }
     }
 
-    async fn renew(&self) {
+    async fn reload(&self) {
         let (files, provider) = (self.files.clone(), self.provider.clone());
         let Ok(found) = spawn_blocking(move || files.read(&provider)).await else { return };
         let path = self.files.certificate.display();
         match found {
-            Err(e) => warn!("the certificate is not renewed, and the one before stays: {e}"),
-            Ok(new) if new.validity.is_over(SystemTime::now()) && !self.is_over() => {
+            Err(e) => warn!("cannot reload the certificate; keeping the previous one: {e}"),
+            Ok(new) if new.validity.is_over(SystemTime::now()) && !self.is_expired() => {
                 warn!(
-                    "the new certificate in {path} was good until {}: the one before stays",
+                    "the new certificate in {path} expired on {}: keeping the previous one",
                     new.validity.ends.date()
                 );
             }
             Ok(new) => {
                 info!(
-                    "the certificate in {path} is served from now on; it is good until {}",
+                    "now serving the certificate in {path}, which is valid until {}",
                     new.validity.ends.date()
                 );
-                warn_of_dates(&self.files, &new);
-                self.served.0.store(Arc::new(new));
+                warn_if_outside_validity(&self.files, &new);
+                self.current.0.store(Arc::new(new));
             }
         }
     }
 
-    fn is_over(&self) -> bool {
-        self.served.0.load().validity.is_over(SystemTime::now())
+    fn is_expired(&self) -> bool {
+        self.current.0.load().validity.is_over(SystemTime::now())
     }
 }
 
-/// Says that clients will refuse the certificate for its dates, if they will.
-fn warn_of_dates(files: &CertificateFiles, certificate: &Certificate) {
+/// Logs a warning if the certificate has expired or is not valid yet.
+fn warn_if_outside_validity(files: &CertificateFiles, certificate: &Certificate) {
     let (now, validity) = (SystemTime::now(), certificate.validity);
     let path = files.certificate.display();
     if validity.is_over(now) {
         warn!(
-            "the certificate in {path} was good until {}, and clients refuse it: renew the file",
+            "the certificate in {path} expired on {}, and clients will reject it: renew the file",
             validity.ends.date()
         );
     } else if validity.begins_after(now) {
         warn!(
-            "the certificate in {path} is good from {} on, and clients refuse it until then: see whether this \
-             machine's clock is right",
+            "the certificate in {path} is not valid before {}, and clients will reject it until then: check \
+             this machine's clock",
             validity.begins.date()
         );
     }

@@ -1,5 +1,5 @@
-//! What passes through this node's ingress right now: what is outstanding where, which
-//! nodes failed a moment ago, what routes typically take, and the counters.
+//! The traffic state of this node's ingress: in-flight requests per node, recently failed nodes, typical
+//! latency per route, and counters.
 
 use super::table::{Replica, RouteEntry};
 use super::target::Target;
@@ -12,104 +12,106 @@ use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
-/// Requests that come in at once over HTTP.
+/// Maximum number of concurrent HTTP requests from clients.
 pub const REQUESTS_MAX: usize = 1_024;
-/// Requests and calls that this node serves at once for other nodes.
+/// Maximum number of concurrent requests and calls served for other nodes.
 pub const SERVED_MAX: usize = 2_048;
-/// HTTP connections at once.
+/// Maximum number of concurrent HTTP connections.
 pub const CONNECTIONS_MAX: usize = 4_096;
-/// Second attempts, begun for slowness alone, at once.
+/// Maximum number of concurrent hedged attempts, which start only because the first attempt is slow.
 pub const HEDGES_MAX: usize = 64;
-/// Bytes of bodies that are held for retries, of all requests together, in KiB.
-pub const HELD_KIB_MAX: usize = 256 * 1024;
-/// How long a node is avoided whose link or answer broke.
-pub const BROKEN_AVOIDED: Duration = Duration::from_secs(5);
-/// How long a node is avoided that let a request hang.
-pub const HUNG_AVOIDED: Duration = Duration::from_secs(2);
-/// How long a node is avoided that said that it does not run the workload.
-pub const ABSENT_AVOIDED: Duration = Duration::from_millis(500);
+/// Maximum total size of the bodies buffered for retries, in KiB.
+pub const BUFFERED_KIB_MAX: usize = 256 * 1024;
+/// Time for which a node is avoided after its link or response failed.
+pub const BROKEN_AVOID_TIME: Duration = Duration::from_secs(5);
+/// Time for which a node is avoided after a request to it hung.
+pub const HUNG_AVOID_TIME: Duration = Duration::from_secs(2);
+/// Time for which a node is avoided after it reported that it does not run the workload.
+pub const ABSENT_AVOID_TIME: Duration = Duration::from_millis(500);
 
-/// Something worth an event.
+/// An ingress event that is reported to the node's observer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum TrafficEvent {
-    /// A request or call was sent again.
+    /// A request or call was retried.
     Retried {
-        /// The workload.
+        /// The target workload.
         workload: WorkloadName,
-        /// Who had it before.
+        /// The node of the previous attempt.
         from: NodeId,
-        /// Who has it now.
+        /// The node of the new attempt.
         to: NodeId,
-        /// Why.
+        /// The reason for the retry.
         why: String,
     },
-    /// A service of this node answered for the first time since it started.
+    /// A service on this node sent its first response since it started.
     FirstAnswer {
-        /// The workload.
+        /// The service's workload.
         workload: WorkloadName,
     },
 }
 
-/// Counts since the start.
+/// Traffic counters since the node started.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Counters {
-    /// Requests that came in over HTTP.
+    /// Number of HTTP requests received from clients.
     pub requests: u64,
-    /// Requests and calls whose answer came from another replica than the first.
+    /// Number of requests and calls whose response came from an attempt other than the first.
     pub retries: u64,
-    /// Second attempts that began because the first was slow.
+    /// Number of second attempts started because the first was slow.
     pub hedges: u64,
-    /// Requests and calls that got no answer of a guest.
+    /// Number of requests and calls that got no response from a guest.
     pub errors: u64,
-    /// Requests and calls served here for other nodes, or passed on to another zone.
+    /// Number of requests and calls served for other nodes or relayed to another zone.
     pub served: u64,
 }
 
-/// The traffic of this node. One a node, shared by all that serve and call.
+/// A node's ingress limits, load-balancing state and counters. One instance is shared by all of the node's
+/// listeners and callers.
 pub struct Traffic {
-    pub(super) requests: Arc<Semaphore>,
-    pub(super) served: Arc<Semaphore>,
-    pub(super) connections: Arc<Semaphore>,
-    pub(super) hedges: Arc<Semaphore>,
-    pub(super) held: Arc<Semaphore>,
-    marks: Mutex<Marks>,
-    dice: AtomicU64,
+    pub(super) request_permits: Arc<Semaphore>,
+    pub(super) peer_request_permits: Arc<Semaphore>,
+    pub(super) connection_permits: Arc<Semaphore>,
+    pub(super) hedge_permits: Arc<Semaphore>,
+    pub(super) buffer_budget_kib: Arc<Semaphore>,
+    stats: Mutex<RoutingStats>,
+    rng_state: AtomicU64,
     counts: [AtomicU64; 5],
     observer: Box<dyn Fn(TrafficEvent) + Send + Sync>,
 }
 
-/// What requests leave behind; every map is bounded by live workloads and nodes.
+/// Load-balancing statistics from recent requests. The size of each map is bounded by the live workloads and
+/// nodes.
 #[derive(Default)]
-struct Marks {
+struct RoutingStats {
     outstanding: BTreeMap<WorkloadName, BTreeMap<NodeId, u32>>,
     avoided_until: BTreeMap<NodeId, Instant>,
-    typical: BTreeMap<WorkloadName, Typical>,
-    answered: BTreeSet<WorkloadName>,
+    typical_latency: BTreeMap<WorkloadName, Typical>,
+    responded: BTreeSet<WorkloadName>,
     tried: BTreeMap<WorkloadName, BTreeSet<(NodeId, u32)>>,
 }
 
-/// Marks of workloads that are kept before the unknown ones are forgotten.
-const MARKS_MAX: usize = 4_096;
+/// Number of workloads in a statistics map at which old entries are evicted.
+const TRACKED_WORKLOADS_MAX: usize = 4_096;
 
-impl Marks {
-    /// One more request that is not answered yet.
-    fn begin(&mut self, workload: &WorkloadName, node: NodeId) {
+impl RoutingStats {
+    /// Counts one more in-flight request to `node`.
+    fn add_outstanding(&mut self, workload: &WorkloadName, node: NodeId) {
         if let Some(by_node) = self.outstanding.get_mut(workload) {
             *by_node.entry(node).or_default() += 1;
             return;
         }
-        if self.outstanding.len() >= MARKS_MAX {
+        if self.outstanding.len() >= TRACKED_WORKLOADS_MAX {
             self.outstanding.retain(|_, by_node| !by_node.is_empty());
         }
         self.outstanding.insert(workload.clone(), BTreeMap::from([(node, 1)]));
     }
 
-    /// A replica that was asked is no longer one of which nothing is known.
-    fn remember(&mut self, workload: &WorkloadName, replica: Replica) {
+    /// Records that a request was sent to `replica`, so that it stops being preferred as untried.
+    fn mark_tried(&mut self, workload: &WorkloadName, replica: Replica) {
         match self.tried.get_mut(workload) {
             Some(tried) => drop(tried.insert((replica.node, replica.slot))),
             None => {
-                if self.tried.len() >= MARKS_MAX {
+                if self.tried.len() >= TRACKED_WORKLOADS_MAX {
                     self.tried.clear();
                 }
                 self.tried.insert(workload.clone(), BTreeSet::from([(replica.node, replica.slot)]));
@@ -117,8 +119,8 @@ impl Marks {
         }
     }
 
-    /// A replica that comes back later is a new one.
-    fn forget_gone(&mut self, entry: &RouteEntry) {
+    /// Forgets the replicas that are not in `entry`, so that they count as untried if they return.
+    fn prune_tried(&mut self, entry: &RouteEntry) {
         if let Some(tried) = self.tried.get_mut(&entry.name)
             && !tried.iter().all(|&(node, slot)| entry.has(node, slot))
         {
@@ -128,44 +130,44 @@ impl Marks {
 }
 
 impl Traffic {
-    /// Nothing yet. `seed` feeds the draws; `observer` hears what is worth an event and
-    /// must return at once.
+    /// Creates the traffic state. `seed` seeds the random choice of replicas. `observer` receives events and
+    /// must not block.
     pub fn new(seed: u64, observer: impl Fn(TrafficEvent) + Send + Sync + 'static) -> Arc<Self> {
         Arc::new(Self {
-            requests: Arc::new(Semaphore::new(REQUESTS_MAX)),
-            served: Arc::new(Semaphore::new(SERVED_MAX)),
-            connections: Arc::new(Semaphore::new(CONNECTIONS_MAX)),
-            hedges: Arc::new(Semaphore::new(HEDGES_MAX)),
-            held: Arc::new(Semaphore::new(HELD_KIB_MAX)),
-            marks: Mutex::default(),
-            dice: AtomicU64::new(seed),
+            request_permits: Arc::new(Semaphore::new(REQUESTS_MAX)),
+            peer_request_permits: Arc::new(Semaphore::new(SERVED_MAX)),
+            connection_permits: Arc::new(Semaphore::new(CONNECTIONS_MAX)),
+            hedge_permits: Arc::new(Semaphore::new(HEDGES_MAX)),
+            buffer_budget_kib: Arc::new(Semaphore::new(BUFFERED_KIB_MAX)),
+            stats: Mutex::default(),
+            rng_state: AtomicU64::new(seed),
             counts: Default::default(),
             observer: Box::new(observer),
         })
     }
 
-    /// The counts since the start.
+    /// Returns the counters since the node started.
     pub fn counters(&self) -> Counters {
         let [requests, retries, hedges, errors, served] =
             [0, 1, 2, 3, 4].map(|i| self.counts[i].load(Relaxed));
         Counters { requests, retries, hedges, errors, served }
     }
 
-    /// Requests and calls of this node that are not answered yet, by the node that has them.
+    /// Returns the number of this node's in-flight requests and calls, by target node.
     pub fn in_flight(&self) -> BTreeMap<NodeId, u32> {
         let mut by_node = BTreeMap::new();
-        for (node, count) in self.marks().outstanding.values().flatten() {
+        for (node, count) in self.lock_stats().outstanding.values().flatten() {
             *by_node.entry(*node).or_default() += count;
         }
         by_node
     }
 
-    /// A service of this node was started (again): its next answer is a first one.
+    /// Records that a local service started or restarted, so that its next response is reported as its first.
     pub fn service_started(&self, workload: &WorkloadName) {
-        self.marks().answered.remove(workload);
+        self.lock_stats().responded.remove(workload);
     }
 
-    /// The counts and what is in flight, by the names that `status` shows.
+    /// Returns the counters and in-flight counts under the names that `status` shows.
     pub fn to_status(&self) -> BTreeMap<String, u64> {
         let c = self.counters();
         let mut named: BTreeMap<String, u64> = [
@@ -182,134 +184,137 @@ impl Traffic {
         named
     }
 
-    pub(super) fn count(&self, what: Count) {
-        self.counts[what as usize].fetch_add(1, Relaxed);
+    pub(super) fn count(&self, counter: TrafficCounter) {
+        self.counts[counter as usize].fetch_add(1, Relaxed);
     }
 
     pub(super) fn observe(&self, event: TrafficEvent) {
         (self.observer)(event);
     }
 
-    /// Draws the replica for the next attempt among those on nodes that `fits` allows.
+    /// Picks the replica for the next attempt among those whose node satisfies `is_eligible`.
     pub(super) fn choose(
         &self,
         entry: &RouteEntry,
-        this: NodeId,
-        fits: impl Fn(NodeId) -> bool,
+        local_node: NodeId,
+        is_eligible: impl Fn(NodeId) -> bool,
     ) -> Option<Replica> {
         if let [only] = entry.replicas[..] {
-            self.marks().forget_gone(entry);
-            return fits(only.node).then_some(only);
+            self.lock_stats().prune_tried(entry);
+            return is_eligible(only.node).then_some(only);
         }
-        let replicas: Vec<Replica> = entry.replicas.iter().copied().filter(|r| fits(r.node)).collect();
+        let replicas: Vec<Replica> = entry.replicas.iter().copied().filter(|r| is_eligible(r.node)).collect();
         let now = Instant::now();
         let candidates: Vec<Candidate> = {
-            let mut marks = self.marks();
-            marks.forget_gone(entry);
-            let marks = &*marks;
-            let tried = marks.tried.get(&entry.name);
-            let by_node = marks.outstanding.get(&entry.name);
+            let mut stats = self.lock_stats();
+            stats.prune_tried(entry);
+            let stats = &*stats;
+            let tried = stats.tried.get(&entry.name);
+            let by_node = stats.outstanding.get(&entry.name);
             let outstanding = |node| by_node.and_then(|by_node| by_node.get(&node)).copied().unwrap_or(0);
-            let avoided = |node| marks.avoided_until.get(&node).is_some_and(|&until| until > now);
+            let avoided = |node| stats.avoided_until.get(&node).is_some_and(|&until| until > now);
             replicas
                 .iter()
                 .map(|r| Candidate {
-                    rtt_us: if r.node == this { 0 } else { r.rtt_us },
+                    rtt_us: if r.node == local_node { 0 } else { r.rtt_us },
                     outstanding: outstanding(r.node),
-                    local: r.node == this,
+                    local: r.node == local_node,
                     failed_recently: avoided(r.node),
                     untried: !tried.is_some_and(|tried| tried.contains(&(r.node, r.slot))),
                 })
                 .collect()
         };
-        balance::pick(&candidates, self.draw()).and_then(|i| replicas.get(i).copied())
+        balance::pick(&candidates, self.next_random()).and_then(|i| replicas.get(i).copied())
     }
 
-    /// The first of these nodes that did not fail a moment ago, or else the first.
-    pub(super) fn first_trusted(&self, nodes: &[NodeId]) -> Option<NodeId> {
+    /// Returns the first of `nodes` that has not failed recently, or the first node if all have.
+    pub(super) fn first_healthy(&self, nodes: &[NodeId]) -> Option<NodeId> {
         let now = Instant::now();
-        let marks = self.marks();
-        let avoided = |node: &NodeId| marks.avoided_until.get(node).is_some_and(|&until| until > now);
+        let stats = self.lock_stats();
+        let avoided = |node: &NodeId| stats.avoided_until.get(node).is_some_and(|&until| until > now);
         nodes.iter().find(|&node| !avoided(node)).or_else(|| nodes.first()).copied()
     }
 
     /// Counts a request as outstanding until the guard is dropped.
-    pub(super) fn begin(self: &Arc<Self>, workload: &WorkloadName, target: Target) -> Outstanding {
+    pub(super) fn track_request(self: &Arc<Self>, workload: &WorkloadName, target: Target) -> InFlightGuard {
         let outstanding =
-            Outstanding { traffic: self.clone(), workload: workload.clone(), node: target.node() };
-        let mut marks = self.marks();
-        marks.begin(workload, outstanding.node);
+            InFlightGuard { traffic: self.clone(), workload: workload.clone(), node: target.node() };
+        let mut stats = self.lock_stats();
+        stats.add_outstanding(workload, outstanding.node);
         if let Target::Replica(replica) = target {
-            marks.remember(workload, replica);
+            stats.mark_tried(workload, replica);
         }
-        drop(marks);
+        drop(stats);
         outstanding
     }
 
-    /// Later requests avoid the node for a while.
-    pub(super) fn avoid(&self, node: NodeId, span: Duration) {
+    /// Makes later requests avoid `node` for `duration`.
+    pub(super) fn avoid(&self, node: NodeId, duration: Duration) {
         let now = Instant::now();
-        let mut marks = self.marks();
-        marks.avoided_until.retain(|_, until| *until > now);
-        let until = marks.avoided_until.entry(node).or_insert(now);
-        *until = (*until).max(now + span);
+        let mut stats = self.lock_stats();
+        stats.avoided_until.retain(|_, until| *until > now);
+        let until = stats.avoided_until.entry(node).or_insert(now);
+        *until = (*until).max(now + duration);
     }
 
-    /// The node answered: nothing speaks against it.
-    pub(super) fn trust_again(&self, node: NodeId) {
-        self.marks().avoided_until.remove(&node);
+    /// Stops avoiding `node` after a successful response.
+    pub(super) fn mark_healthy(&self, node: NodeId) {
+        self.lock_stats().avoided_until.remove(&node);
     }
 
-    /// Takes note of how long an answer took.
-    pub(super) fn took(&self, workload: &WorkloadName, span: Duration) {
-        let mut marks = self.marks();
-        if marks.typical.len() >= MARKS_MAX && !marks.typical.contains_key(workload) {
-            marks.typical.clear();
+    /// Records the latency of a response.
+    pub(super) fn record_latency(&self, workload: &WorkloadName, duration: Duration) {
+        let mut stats = self.lock_stats();
+        if stats.typical_latency.len() >= TRACKED_WORKLOADS_MAX
+            && !stats.typical_latency.contains_key(workload)
+        {
+            stats.typical_latency.clear();
         }
-        marks.typical.entry(workload.clone()).or_default().observe(span);
+        stats.typical_latency.entry(workload.clone()).or_default().observe(duration);
     }
 
-    /// How long to wait before a second replica is asked.
+    /// Returns the delay before a hedged request is sent to a second replica.
     pub(super) fn hedge_after(&self, workload: &WorkloadName) -> Duration {
-        self.marks().typical.get(workload).copied().unwrap_or_default().hedge_after()
+        self.lock_stats().typical_latency.get(workload).copied().unwrap_or_default().hedge_after()
     }
 
-    /// A service of this node answered; the first time is worth an event.
-    pub(super) fn answered_here(&self, workload: &WorkloadName) {
+    /// Records a response from a local service, and emits an event if it is the first.
+    pub(super) fn record_local_response(&self, workload: &WorkloadName) {
         let first = {
-            let mut marks = self.marks();
-            if marks.answered.len() >= MARKS_MAX {
-                marks.answered.clear();
+            let mut stats = self.lock_stats();
+            if stats.responded.len() >= TRACKED_WORKLOADS_MAX {
+                stats.responded.clear();
             }
-            !marks.answered.contains(workload) && marks.answered.insert(workload.clone())
+            !stats.responded.contains(workload) && stats.responded.insert(workload.clone())
         };
         if first {
             self.observe(TrafficEvent::FirstAnswer { workload: workload.clone() });
         }
     }
 
-    /// Even bits: splitmix64 over a counter that begins at the seed.
-    fn draw(&self) -> u64 {
-        let z = self.dice.fetch_add(0x9e37_79b9_7f4a_7c15, Relaxed);
+    /// Returns a uniformly distributed random number, using SplitMix64 over a counter that starts at the
+    /// seed.
+    fn next_random(&self) -> u64 {
+        let z = self.rng_state.fetch_add(0x9e37_79b9_7f4a_7c15, Relaxed);
         let z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         let z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
         z ^ (z >> 31)
     }
 
-    fn marks(&self) -> MutexGuard<'_, Marks> {
-        // Nothing can panic while it is held; what it guards are only marks.
-        self.marks.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock_stats(&self) -> MutexGuard<'_, RoutingStats> {
+        // No code can panic while holding this lock, and it only guards statistics.
+        self.stats.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// The name under which `status` shows what a node has in flight.
+/// Returns the name under which `status` shows the number of requests in flight to `node`.
 pub fn in_flight_key(node: NodeId) -> String {
     format!("ingress.inFlight.{node}")
 }
 
-/// What is counted, by its place in the counters.
+/// A traffic counter. The discriminant is its index in the counter array.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Count {
+pub(super) enum TrafficCounter {
     Request = 0,
     Retry = 1,
     Hedge = 2,
@@ -317,17 +322,17 @@ pub(super) enum Count {
     Served = 4,
 }
 
-/// A request that has no complete answer yet.
-pub(super) struct Outstanding {
+/// A guard that counts a request as in flight until it is dropped.
+pub(super) struct InFlightGuard {
     traffic: Arc<Traffic>,
     workload: WorkloadName,
     node: NodeId,
 }
 
-impl Drop for Outstanding {
+impl Drop for InFlightGuard {
     fn drop(&mut self) {
-        let mut marks = self.traffic.marks();
-        let Some(by_node) = marks.outstanding.get_mut(&self.workload) else { return };
+        let mut stats = self.traffic.lock_stats();
+        let Some(by_node) = stats.outstanding.get_mut(&self.workload) else { return };
         if let Some(count) = by_node.get_mut(&self.node) {
             *count = count.saturating_sub(1);
             if *count == 0 {
@@ -342,7 +347,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_that_failed_is_avoided_for_a_while_and_trusted_again_when_it_answers() {
+    fn a_failed_node_is_avoided_until_it_responds_or_the_time_expires() {
         let traffic = Traffic::new(1, |_| ());
         let nodes = [NodeId([1; 32]), NodeId([2; 32])];
         let entry = RouteEntry {
@@ -355,26 +360,28 @@ mod tests {
         let chosen = |t: &Traffic| -> BTreeSet<NodeId> {
             (0..100).filter_map(|_| t.choose(&entry, NodeId([9; 32]), |_| true)).map(|r| r.node).collect()
         };
-        assert_eq!(chosen(&traffic).len(), 1, "one that was never asked goes first");
-        entry.replicas.iter().for_each(|r| drop(traffic.begin(&entry.name, Target::Replica(*r))));
+        assert_eq!(chosen(&traffic).len(), 1, "an untried replica is preferred");
+        entry.replicas.iter().for_each(|r| drop(traffic.track_request(&entry.name, Target::Replica(*r))));
         assert_eq!(chosen(&traffic).len(), 2);
-        traffic.avoid(nodes[0], HUNG_AVOIDED);
+        traffic.avoid(nodes[0], HUNG_AVOID_TIME);
         assert_eq!(chosen(&traffic), BTreeSet::from([nodes[1]]));
-        assert_eq!(traffic.first_trusted(&nodes), Some(nodes[1]));
-        assert_eq!(traffic.first_trusted(&nodes[..1]), Some(nodes[0]), "there is no other");
-        traffic.trust_again(nodes[0]);
+        assert_eq!(traffic.first_healthy(&nodes), Some(nodes[1]));
+        assert_eq!(traffic.first_healthy(&nodes[..1]), Some(nodes[0]), "there is no other node");
+        traffic.mark_healthy(nodes[0]);
         assert_eq!(chosen(&traffic).len(), 2);
         traffic.avoid(nodes[0], Duration::ZERO);
         assert_eq!(chosen(&traffic).len(), 2);
     }
 
     #[test]
-    fn what_is_outstanding_is_counted_until_it_is_dropped() {
+    fn a_request_is_counted_as_in_flight_until_its_guard_is_dropped() {
         let traffic = Traffic::new(1, |_| ());
         let (name, node) = ("w".parse().unwrap(), NodeId([1; 32]));
         let replica = Target::Replica(Replica { node, slot: 0, rtt_us: 0 });
-        let (a, b) =
-            (traffic.begin(&name, replica), traffic.begin(&name, Target::Beyond { node, relays: 1 }));
+        let (a, b) = (
+            traffic.track_request(&name, replica),
+            traffic.track_request(&name, Target::Relay { node, relays: 1 }),
+        );
         assert_eq!(traffic.in_flight(), BTreeMap::from([(node, 2)]));
         drop((a, b));
         assert_eq!(traffic.in_flight(), BTreeMap::new());

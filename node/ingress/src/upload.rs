@@ -1,8 +1,8 @@
-//! Uploads whose guest answers before it has read them: their clients must still come to an end.
+//! Lets clients finish an upload when the guest responds before reading it.
 
 use super::body::{self, IngressBody};
 use super::http2::STREAM_WINDOW_BYTES;
-use super::slow::{DISCARD_PAUSE_MAX, DISCARD_TIME_MAX};
+use super::slow_client::{DISCARD_IDLE_TIMEOUT, DISCARD_TIME_MAX};
 use futures::future::poll_immediate;
 use futures::stream::{self, StreamExt};
 use http::Response;
@@ -12,27 +12,30 @@ use hyper::body::Body;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-/// Has `100 Continue` sent. hyper does so when the body is first read, but no more once the answer has begun.
-pub async fn with_leave(mut body: IngressBody) -> IngressBody {
+/// Makes hyper send `100 Continue`. hyper sends it when the body is first read, but only if the response has
+/// not started.
+pub async fn send_continue(mut body: IngressBody) -> IngressBody {
     match poll_immediate(body.frame()).await {
         None => {
             tokio::task::yield_now().await;
             body
         }
-        // Its client has not waited.
+        // The client sent data without waiting for `100 Continue`.
         Some(first) => {
             BodyExt::boxed_unsync(StreamBody::new(stream::iter(first).chain(BodyStream::new(body))))
         }
     }
 }
 
-/// The end of an upload over HTTP/2. Clients such as curl 7.88 read nothing after the last byte of a successful answer,
-/// not even that they may send more, and then hang. So that byte waits until the upload was read or discarded.
-pub struct End(watch::Receiver<()>);
+/// Tracks the completion of an HTTP/2 upload.
+///
+/// Clients such as curl 7.88 read nothing after the last byte of a successful response, not even window
+/// updates, and then hang. That byte is therefore delayed until the upload has been read or discarded.
+pub struct UploadTracker(watch::Receiver<()>);
 
-impl End {
-    /// Watches a body, unless its client can send all of it unasked.
-    pub fn of(body: IngressBody) -> (IngressBody, Option<Self>) {
+impl UploadTracker {
+    /// Starts tracking a request body, unless it fits in the initial flow-control window.
+    pub fn track(body: IngressBody) -> (IngressBody, Option<Self>) {
         let fits = body.size_hint().upper().is_some_and(|bytes| bytes <= STREAM_WINDOW_BYTES.into());
         if fits || body.is_end_stream() {
             return (body, None);
@@ -45,45 +48,46 @@ impl End {
         (body.boxed_unsync(), Some(Self(progress)))
     }
 
-    /// The response, whose last piece comes after this end.
-    pub async fn before_that_of(self, response: Response<IngressBody>) -> Response<IngressBody> {
+    /// Wraps a response so that its last chunk is sent only after the upload has finished.
+    pub async fn delay_response_end(self, response: Response<IngressBody>) -> Response<IngressBody> {
         if response.status().is_client_error() || response.status().is_server_error() {
             return response;
         }
         let (parts, body) = response.into_parts();
-        let left =
+        let remaining =
             parts.headers.get(CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse::<u64>().ok());
-        if body.is_end_stream() || left == Some(0) {
+        if body.is_end_stream() || remaining == Some(0) {
             self.wait(body).await;
             return Response::from_parts(parts, body::full(bytes::Bytes::new()));
         }
-        let frames = stream::unfold(Some((self, body, left)), |state| async {
-            let (end, mut body, left) = state?;
+        let frames = stream::unfold(Some((self, body, remaining)), |state| async {
+            let (tracker, mut body, remaining) = state?;
             let frame = match body.frame().await {
                 Some(Ok(frame)) => frame,
                 Some(Err(error)) => return Some((Err(error), None)),
                 None => {
-                    end.wait(body).await;
+                    tracker.wait(body).await;
                     return None;
                 }
             };
             let bytes = frame.data_ref().map_or(0, |data| data.len() as u64);
-            let left = left.map(|left| left.saturating_sub(bytes));
-            if left == Some(0) || frame.is_trailers() {
-                end.wait(body).await;
+            let remaining = remaining.map(|remaining| remaining.saturating_sub(bytes));
+            if remaining == Some(0) || frame.is_trailers() {
+                tracker.wait(body).await;
                 return Some((Ok(frame), None));
             }
-            Some((Ok(frame), Some((end, body, left))))
+            Some((Ok(frame), Some((tracker, body, remaining))))
         });
         Response::from_parts(parts, BodyExt::boxed_unsync(StreamBody::new(frames)))
     }
 
-    /// The answer was read to its end, and goes first: the upload to another node lasts as long as it does.
-    async fn wait(mut self, answer: IngressBody) {
-        drop(answer);
-        // A guest that works on may keep the upload without reading it.
-        let while_it_moves =
-            async { while let Ok(Ok(())) = timeout(DISCARD_PAUSE_MAX, self.0.changed()).await {} };
-        let _ = timeout(DISCARD_TIME_MAX, while_it_moves).await;
+    /// Waits for the upload to finish. Drops the fully read response body first, because an upload to another
+    /// node stays open while that body exists.
+    async fn wait(mut self, response_body: IngressBody) {
+        drop(response_body);
+        // A guest that keeps running may hold the upload without reading it.
+        let until_idle =
+            async { while let Ok(Ok(())) = timeout(DISCARD_IDLE_TIMEOUT, self.0.changed()).await {} };
+        let _ = timeout(DISCARD_TIME_MAX, until_idle).await;
     }
 }

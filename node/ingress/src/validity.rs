@@ -1,7 +1,7 @@
-//! From when until when an X.509 certificate is good.
+//! Reads the validity period of an X.509 certificate.
 //!
-//! rustls judges this of a peer's certificate alone, and has no way to ask; the dates stand
-//! in a fixed place of the certificate (RFC 5280, section 4.1), which is all that is read here.
+//! rustls checks the dates only for a peer's certificate, and does not expose them. They are at a fixed
+//! position in the certificate (RFC 5280, section 4.1), and nothing else is parsed here.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use time::{Date, Month, PrimitiveDateTime, Time};
@@ -11,57 +11,58 @@ const VERSION: u8 = 0xa0;
 const UTC_TIME: u8 = 0x17;
 const GENERALIZED_TIME: u8 = 0x18;
 
-/// The time in which a certificate is good.
+/// The validity period of a certificate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Validity {
-    /// Its first second.
+    /// The first second of the period (`notBefore`).
     pub begins: PrimitiveDateTime,
-    /// Its last second.
+    /// The last second of the period (`notAfter`).
     pub ends: PrimitiveDateTime,
 }
 
 impl Validity {
-    /// Reads it from a certificate in DER; `None` where that is not one.
+    /// Reads the validity period from a DER certificate. Returns `None` if the certificate is malformed.
     pub fn of(certificate: &[u8]) -> Option<Self> {
-        let (certificate, _) = element(certificate, SEQUENCE)?;
-        let (mut rest, _) = element(certificate, SEQUENCE)?;
+        let (certificate, _) = read_element(certificate, SEQUENCE)?;
+        let (mut rest, _) = read_element(certificate, SEQUENCE)?;
         if rest.first() == Some(&VERSION) {
-            rest = element(rest, VERSION)?.1;
+            rest = read_element(rest, VERSION)?.1;
         }
-        // The serial number, the kind of signature, and who issued it.
+        // Skip the serial number, signature algorithm and issuer.
         for _ in 0..3 {
-            rest = element(rest, *rest.first()?)?.1;
+            rest = read_element(rest, *rest.first()?)?.1;
         }
-        let (validity, _) = element(rest, SEQUENCE)?;
-        let (begins, rest) = moment(validity)?;
-        let (ends, _) = moment(rest)?;
+        let (validity, _) = read_element(rest, SEQUENCE)?;
+        let (begins, rest) = read_time(validity)?;
+        let (ends, _) = read_time(rest)?;
         Some(Self { begins, ends })
     }
 
-    /// Whether it has not begun by then.
+    /// Returns whether the certificate is not yet valid at `now`.
     pub fn begins_after(&self, now: SystemTime) -> bool {
         system_time(self.begins) > now
     }
 
-    /// Whether it is over by then.
+    /// Returns whether the certificate has expired at `now`.
     pub fn is_over(&self, now: SystemTime) -> bool {
         system_time(self.ends) < now
     }
 }
 
-fn system_time(moment: PrimitiveDateTime) -> SystemTime {
-    // Before 1970 is long over.
-    let seconds = u64::try_from(moment.assume_utc().unix_timestamp()).unwrap_or(0);
+fn system_time(datetime: PrimitiveDateTime) -> SystemTime {
+    // Clamp dates before 1970, which are in the past either way.
+    let seconds = u64::try_from(datetime.assume_utc().unix_timestamp()).unwrap_or(0);
     UNIX_EPOCH + Duration::from_secs(seconds)
 }
 
-/// The content of the element at the beginning, which has this tag, and what follows it.
-fn element(der: &[u8], tag: u8) -> Option<(&[u8], &[u8])> {
+/// Reads a DER element with the given tag from the start of `der`. Returns its content and the remaining
+/// bytes.
+fn read_element(der: &[u8], tag: u8) -> Option<(&[u8], &[u8])> {
     let (&found, rest) = der.split_first()?;
     let (&first, rest) = rest.split_first()?;
     let (length, rest) = match first {
         0..=0x7f => (usize::from(first), rest),
-        // So many bytes of length; more than four are no certificate.
+        // Long form: the low bits give the number of length bytes. A certificate never needs more than four.
         0x81..=0x84 => {
             let (digits, rest) = rest.split_at_checked(usize::from(first & 0x7f))?;
             (digits.iter().fold(0, |length, &digit| (length << 8) | usize::from(digit)), rest)
@@ -71,10 +72,10 @@ fn element(der: &[u8], tag: u8) -> Option<(&[u8], &[u8])> {
     (found == tag).then(|| rest.split_at_checked(length))?
 }
 
-/// `YYMMDDhhmmssZ`, or with four digits of the year from 2050 on.
-fn moment(der: &[u8]) -> Option<(PrimitiveDateTime, &[u8])> {
+/// Reads a time in the form `YYMMDDhhmmssZ`, or with a four-digit year from 2050 onwards.
+fn read_time(der: &[u8]) -> Option<(PrimitiveDateTime, &[u8])> {
     let tag = *der.first()?;
-    let (text, rest) = element(der, tag)?;
+    let (text, rest) = read_element(der, tag)?;
     let text = std::str::from_utf8(text)
         .ok()?
         .strip_suffix('Z')
@@ -106,7 +107,7 @@ mod tests {
         [&[tag, 0x82][..], &length, content].concat()
     }
 
-    /// As much of a certificate as is read.
+    /// Builds a minimal certificate with only the fields that are parsed.
     fn certificate(begins: &[u8], ends: &[u8]) -> Vec<u8> {
         let validity = tagged(SEQUENCE, &[begins, ends].concat());
         let before = [
@@ -138,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_cut_or_altered_has_no_dates_or_others_and_does_no_harm() {
+    fn truncated_or_corrupt_certificates_do_not_panic() {
         let whole = certificate(&tagged(UTC_TIME, b"260102030405Z"), &tagged(UTC_TIME, b"270102030405Z"));
         for end in 0..whole.len() {
             assert_eq!(Validity::of(&whole[..end]), None, "{end}");

@@ -6,7 +6,7 @@ use std::str::FromStr;
 
 const NAME_BYTES_MAX: usize = 253;
 const LABEL_BYTES_MAX: usize = 63;
-/// Characters of invalid input that an error repeats.
+/// Maximum number of characters of invalid input that an error repeats.
 const SHOWN_CHARS_MAX: usize = 80;
 
 /// `IP:PORT`, `[IPv6]:PORT` or `NAME:PORT`.
@@ -31,10 +31,10 @@ enum Host {
     Name(String),
 }
 
-/// Why a text is not an address.
+/// An error parsing an address.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AddressError {
-    /// It is a URL.
+    /// The input is a URL.
     #[error("{0:?} is a URL: write only the host and the port, such as node.example.org:8081")]
     Url(String),
     /// The host is invalid.
@@ -52,7 +52,7 @@ pub enum AddressError {
 }
 
 impl HostPort {
-    /// The address, unless it is a name.
+    /// Returns the socket address, or `None` for a DNS name.
     pub fn socket(&self) -> Option<SocketAddr> {
         match self {
             Self::Socket(address) => Some(*address),
@@ -68,7 +68,7 @@ impl FromStr for HostPort {
         if let Ok(address) = text.parse() {
             return Ok(Self::Socket(address));
         }
-        match split(text)? {
+        match parse_host_port(text)? {
             (host, Some(port)) => Ok(host.with_port(port)),
             (host, None) => Err(AddressError::NoPort(host.to_string())),
         }
@@ -85,8 +85,8 @@ impl fmt::Display for HostPort {
 }
 
 impl Advertised {
-    /// The address, with `default_port` if it has no port.
-    pub fn or_port(&self, default_port: u16) -> HostPort {
+    /// Returns the address, using `default_port` if it has no port.
+    pub fn with_default_port(&self, default_port: u16) -> HostPort {
         self.host.clone().with_port(self.port.unwrap_or(default_port))
     }
 }
@@ -95,7 +95,7 @@ impl FromStr for Advertised {
     type Err = AddressError;
 
     fn from_str(text: &str) -> Result<Self, AddressError> {
-        match split(text)? {
+        match parse_host_port(text)? {
             (Host::Ip(ip), _) if !is_unicast(ip) => Err(AddressError::NotUnicast(ip)),
             (host, port) => Ok(Self { host, port }),
         }
@@ -128,14 +128,14 @@ impl fmt::Display for Host {
     }
 }
 
-/// Whether the address identifies one host.
+/// Returns whether the address identifies a single host.
 pub fn is_unicast(ip: IpAddr) -> bool {
     let ip = ip.to_canonical();
     !ip.is_unspecified() && !ip.is_multicast() && !matches!(ip, IpAddr::V4(v4) if v4.is_broadcast())
 }
 
-/// Whether the address is not routed on the internet: loopback, link-local, RFC 1918, carrier-grade NAT or
-/// unique local.
+/// Returns whether the address is not routed on the internet: loopback, link-local, RFC 1918, carrier-grade
+/// NAT or unique local.
 pub fn is_private(ip: IpAddr) -> bool {
     match ip.to_canonical() {
         IpAddr::V4(ip) => {
@@ -146,18 +146,18 @@ pub fn is_private(ip: IpAddr) -> bool {
     }
 }
 
-fn split(text: &str) -> Result<(Host, Option<u16>), AddressError> {
+fn parse_host_port(text: &str) -> Result<(Host, Option<u16>), AddressError> {
     if text.contains("://") {
-        return Err(AddressError::Url(shown(text)));
+        return Err(AddressError::Url(truncate_input(text)));
     }
     // An IPv6 address without brackets has no port.
     let (host, port) = match text.rsplit_once(':') {
         Some((host, port)) if host.ends_with(']') || !host.contains(':') => (host, Some(port)),
         _ => (text, None),
     };
-    let host = parse_host(host).ok_or_else(|| AddressError::Host(shown(host)))?;
+    let host = parse_host(host).ok_or_else(|| AddressError::Host(truncate_input(host)))?;
     let parse_port = |port: &str| {
-        port.parse().ok().filter(|port| *port != 0).ok_or_else(|| AddressError::Port(shown(port)))
+        port.parse().ok().filter(|port| *port != 0).ok_or_else(|| AddressError::Port(truncate_input(port)))
     };
     Ok((host, port.map(parse_port).transpose()?))
 }
@@ -169,12 +169,12 @@ fn parse_host(text: &str) -> Option<Host> {
     if let Ok(ip) = text.parse::<IpAddr>() {
         return Some(Host::Ip(ip.to_canonical()));
     }
-    // No character takes more than four bytes.
+    // A UTF-8 character is at most four bytes long, so a longer input cannot be a valid name.
     if text.len() > 4 * NAME_BYTES_MAX {
         return None;
     }
     let name = if text.is_ascii() { text.to_ascii_lowercase() } else { idna::domain_to_ascii(text).ok()? };
-    // Names of containers contain underscores.
+    // Allow underscores, which occur in container host names.
     let is_label = |label: &str| {
         (1..=LABEL_BYTES_MAX).contains(&label.len())
             && !label.starts_with('-')
@@ -187,7 +187,7 @@ fn parse_host(text: &str) -> Option<Host> {
     is_name.then_some(Host::Name(name))
 }
 
-fn shown(text: &str) -> String {
+fn truncate_input(text: &str) -> String {
     text.chars().take(SHOWN_CHARS_MAX).collect()
 }
 
@@ -210,9 +210,9 @@ mod tests {
             ("bücher.example", "xn--bcher-kva.example:8081"),
         ] {
             let advertised: Advertised = text.parse().unwrap();
-            assert_eq!(advertised.or_port(8081).to_string(), address);
+            assert_eq!(advertised.with_default_port(8081).to_string(), address);
             assert_eq!(advertised.to_string().parse(), Ok(advertised.clone()), "{text}");
-            assert_eq!(address.parse(), Ok(advertised.or_port(8081)), "{text}");
+            assert_eq!(address.parse(), Ok(advertised.with_default_port(8081)), "{text}");
         }
     }
 

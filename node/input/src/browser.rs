@@ -4,8 +4,8 @@ use crate::words;
 use std::io::IsTerminal;
 use std::process::{Command, Stdio};
 
-/// Opens an address in a browser where somebody sits at a desktop. Whoever lists the processes of this machine sees
-/// it: it must open the page once.
+/// Opens a URL in a browser if the user is at a desktop. The URL is visible in the process list, so it must
+/// work only once.
 pub fn open_on_desktop(url: &str) {
     if std::io::stdout().is_terminal() && has_desktop() {
         open(url);
@@ -21,6 +21,6 @@ fn open(url: &str) {
     let quiet = || Stdio::null();
     let opener = Command::new("xdg-open").arg(url).stdin(quiet()).stdout(quiet()).stderr(quiet()).spawn();
     if let Err(error) = opener {
-        words::note(&format!("No browser could be started (xdg-open: {error}); open the address yourself."));
+        words::note(&format!("Cannot start a browser (xdg-open: {error}); open the address manually."));
     }
 }

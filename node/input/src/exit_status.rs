@@ -1,36 +1,38 @@
-//! The adapter of preview 1 tells its host only whether a program failed. Since 0.2.12 WASI has a
-//! function that takes the status itself, as `proc_exit` does, and the adapter is made to call that.
+//! Patches the WASI preview 1 adapter to pass on a program's exit status.
+//!
+//! The original adapter reports only success or failure to the host. Since 0.2.12, WASI has a function that
+//! takes the status code, as `proc_exit` does. The patched adapter calls that function.
 
 use wasm_encoder::reencode::{Error, Reencode, utils};
 use wasm_encoder::{CodeSection, Function, ImportSection};
 use wasmparser::{ExternalKind, Parser, Payload, TypeRef};
 
-/// The interface, the function that the adapter calls, and the one that takes a status. In core
-/// WebAssembly both take one number.
+/// The WASI exit interface. The adapter calls its function `WITHOUT_STATUS`, which is replaced by
+/// `WITH_STATUS`. In core WebAssembly both take one integer.
 const INTERFACE: &str = "wasi:cli/exit@0.2.";
 const WITHOUT_STATUS: &str = "exit";
 const WITH_STATUS: &str = "exit-with-code";
-/// What programs call.
+/// The preview 1 function that programs call to exit.
 const PROC_EXIT: &str = "proc_exit";
 
-/// The adapter, which hands on the status that a program ends with.
-pub fn adapter(without: &[u8]) -> Result<Vec<u8>, String> {
-    let failed = |e: &dyn std::fmt::Display| format!("the adapter of preview 1 cannot be changed: {e}");
-    let mut exit = Exit::read(without).map_err(|e| failed(&e))?;
+/// Returns a copy of the adapter module that passes a program's exit status to the host.
+pub fn adapter(original: &[u8]) -> Result<Vec<u8>, String> {
+    let failed = |e: &dyn std::fmt::Display| format!("cannot patch the WASI preview 1 adapter: {e}");
+    let mut exit = ExitFunctions::read(original).map_err(|e| failed(&e))?;
     let mut module = wasm_encoder::Module::new();
-    exit.parse_core_module(&mut module, Parser::new(0), without).map_err(|e| failed(&e))?;
+    exit.parse_core_module(&mut module, Parser::new(0), original).map_err(|e| failed(&e))?;
     Ok(module.finish())
 }
 
-/// Where the functions are among all of the adapter's.
+/// The indices of the exit functions in the adapter module.
 #[derive(Default)]
-struct Exit {
-    imported: u32,
-    host: Option<u32>,
+struct ExitFunctions {
+    imported_count: u32,
+    host_exit: Option<u32>,
     proc_exit: Option<u32>,
 }
 
-impl Exit {
+impl ExitFunctions {
     fn read(module: &[u8]) -> wasmparser::Result<Self> {
         let mut exit = Self::default();
         for payload in Parser::new(0).parse_all(module) {
@@ -38,10 +40,10 @@ impl Exit {
                 Payload::ImportSection(section) => {
                     for import in section.into_imports() {
                         let import = import?;
-                        if is_exit(&import) {
-                            exit.host = Some(exit.imported);
+                        if is_exit_import(&import) {
+                            exit.host_exit = Some(exit.imported_count);
                         }
-                        exit.imported += u32::from(matches!(import.ty, TypeRef::Func(_)));
+                        exit.imported_count += u32::from(matches!(import.ty, TypeRef::Func(_)));
                     }
                 }
                 Payload::ExportSection(section) => {
@@ -59,11 +61,11 @@ impl Exit {
     }
 }
 
-fn is_exit(import: &wasmparser::Import<'_>) -> bool {
+fn is_exit_import(import: &wasmparser::Import<'_>) -> bool {
     import.module.starts_with(INTERFACE) && import.name == WITHOUT_STATUS
 }
 
-impl Reencode for Exit {
+impl Reencode for ExitFunctions {
     type Error = std::convert::Infallible;
 
     fn parse_import_section(
@@ -73,7 +75,7 @@ impl Reencode for Exit {
     ) -> Result<(), Error> {
         for import in section.into_imports() {
             let import = import?;
-            let name = if is_exit(&import) { WITH_STATUS } else { import.name };
+            let name = if is_exit_import(&import) { WITH_STATUS } else { import.name };
             imports.import(import.module, name, self.entity_type(import.ty)?);
         }
         Ok(())
@@ -84,8 +86,8 @@ impl Reencode for Exit {
         code: &mut CodeSection,
         section: wasmparser::CodeSectionReader<'_>,
     ) -> Result<(), Error> {
-        for (index, body) in (self.imported..).zip(section) {
-            match self.host.filter(|_| self.proc_exit == Some(index)) {
+        for (index, body) in (self.imported_count..).zip(section) {
+            match self.host_exit.filter(|_| self.proc_exit == Some(index)) {
                 Some(host) => {
                     let mut function = Function::new([]);
                     function.instructions().local_get(0).call(host).unreachable().end();
@@ -106,11 +108,11 @@ mod tests {
     };
 
     #[test]
-    fn the_changed_adapter_calls_the_function_that_takes_a_status() {
+    fn patched_adapter_calls_exit_with_code() {
         for original in [COMMAND, REACTOR] {
             let changed = adapter(original).unwrap();
-            let exit = Exit::read(&changed).unwrap();
-            assert!(Exit::read(original).unwrap().host.is_some() && exit.host.is_none());
+            let exit = ExitFunctions::read(&changed).unwrap();
+            assert!(ExitFunctions::read(original).unwrap().host_exit.is_some() && exit.host_exit.is_none());
             assert!(exit.proc_exit.is_some());
             wasmparser::validate(&changed).unwrap();
         }

@@ -1,22 +1,22 @@
-//! How amounts and moments are written for people, and what they are told beside a result.
+//! Formats sizes, durations and timestamps for display, and prints progress notes.
 
 use orbweave_model::Wall;
 use std::io::{self, Write};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// Tells a person on standard error what is going on.
+/// Prints a progress note to standard error.
 pub fn note(text: &str) {
-    // Nobody may be there to read it; the result does not depend on it.
+    // Ignore write errors: standard error may be closed, and the result does not depend on the note.
     let _ = writeln!(io::stderr().lock(), "{text}");
 }
 
-/// Milliseconds since 1970, by this machine's clock.
+/// Returns the local clock's time in milliseconds since the Unix epoch.
 pub fn now_ms() -> u64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or(Duration::ZERO);
     u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// How long, in the one or two units that matter: `3m20s`, `2h`, `5d`.
+/// Formats a duration with its one or two most significant units, such as `3m20s`, `2h` or `5d`.
 pub fn age(millis: u64) -> String {
     let seconds = millis / 1_000;
     match seconds {
@@ -30,18 +30,18 @@ pub fn age(millis: u64) -> String {
     }
 }
 
-/// A moment in UTC: `2026-11-21 02:45:07`.
+/// Formats a Unix timestamp in milliseconds as UTC, such as `2026-11-21 02:45:07`.
 pub fn moment(ms: u64) -> String {
     Wall(ms).to_string()
 }
 
-/// The time of day in UTC with milliseconds, for streams.
+/// Formats a Unix timestamp in milliseconds as a UTC time of day with milliseconds, for streamed output.
 pub fn time_of_day(ms: u64) -> String {
     let moment = moment(ms);
     format!("{}.{:03}", moment.split(' ').next_back().unwrap_or_default(), ms % 1_000)
 }
 
-/// Bytes in the unit that fits: `64.0 MiB`.
+/// Formats a byte count with a suitable binary unit, such as `64.0 MiB`.
 pub fn bytes(count: u64) -> String {
     let units = [(1_u64 << 30, "GiB"), (1 << 20, "MiB"), (1 << 10, "KiB")];
     match units.iter().find(|(factor, _)| count >= *factor) {
@@ -52,7 +52,7 @@ pub fn bytes(count: u64) -> String {
     }
 }
 
-/// A round trip: `850us`, `1.2ms`.
+/// Formats a round-trip time given in microseconds, such as `850us` or `1.2ms`.
 pub fn round_trip(us: u64) -> String {
     match us {
         0..1_000 => format!("{us}us"),
@@ -66,7 +66,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_moment_is_shown_in_utc() {
+    fn timestamp_is_formatted_in_utc() {
         assert_eq!(moment(0), "1970-01-01 00:00:00");
         assert_eq!(moment(951_782_400_000), "2000-02-29 00:00:00");
         assert_eq!(moment(1_795_228_707_123), "2026-11-21 02:38:27");
@@ -75,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn ages_sizes_and_round_trips_are_short() {
+    fn ages_sizes_and_round_trips_are_formatted_compactly() {
         let ages =
             [(7, "7ms"), (59_999, "59s"), (200_000, "3m20s"), (3_900_000, "1h5m"), (864_000_000, "10d")];
         for (ms, text) in ages {

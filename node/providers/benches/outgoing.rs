@@ -1,5 +1,5 @@
-//! What an outgoing request and a get from Redis cost beside the same by the plain clients, against servers on loopback:
-//! `cargo bench --workspace --bench outgoing` (needs `redis-server`).
+//! Compares the latency of an outgoing HTTP request and a Redis `GET` with that of the plain clients, using
+//! servers on loopback. Run with `cargo bench --workspace --bench outgoing` (requires `redis-server`).
 
 use bytes::Bytes;
 use http::{Request, Response};
@@ -17,38 +17,39 @@ use std::time::{Duration, Instant};
 
 const ROUNDS: usize = 200;
 const CALLS: usize = 200;
-const SOON: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 
-async fn server() -> String {
+async fn start_http_server() -> String {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     tokio::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
             stream.set_nodelay(true).unwrap();
-            let answer =
+            let service =
                 service_fn(|_| async { Ok::<_, Infallible>(Response::new(Full::<Bytes>::from("hello"))) });
-            tokio::spawn(http1::Builder::new().serve_connection(TokioIo::new(stream), answer));
+            tokio::spawn(http1::Builder::new().serve_connection(TokioIo::new(stream), service));
         }
     });
     address
 }
 
-/// Prints the medians of both, which take turns so that they meet the same machine.
-async fn compare(what: &str, mut plain: impl AsyncFnMut(), mut ours: impl AsyncFnMut()) {
+/// Prints the median latency of `plain` and `provider`. They run in alternating rounds, so that both see the
+/// same machine load.
+async fn compare(label: &str, mut plain: impl AsyncFnMut(), mut provider: impl AsyncFnMut()) {
     let mut times = [Vec::new(), Vec::new()];
     for side in (0..2 * ROUNDS * CALLS).map(|call| call / CALLS % 2) {
-        let begun = Instant::now();
+        let started = Instant::now();
         if side == 0 {
             plain().await
         } else {
-            ours().await
+            provider().await
         }
-        times[side].push(begun.elapsed());
+        times[side].push(started.elapsed());
     }
-    let [plain, ours] = times.map(|mut times| *times.select_nth_unstable(ROUNDS * CALLS / 2).1);
+    let [plain, provider] = times.map(|mut times| *times.select_nth_unstable(ROUNDS * CALLS / 2).1);
     println!(
-        "{what}: {ours:.1?}, by the plain client {plain:.1?}: {:.2} times",
-        ours.div_duration_f64(plain)
+        "{label}: {provider:.1?}, plain client {plain:.1?}, ratio {:.2}",
+        provider.div_duration_f64(plain)
     );
 }
 
@@ -58,7 +59,7 @@ async fn main() {
     let mut redis = tokio::process::Command::new("redis-server");
     redis.args(["--bind", "127.0.0.1", "--save", "", "--port", &port]).stdout(Stdio::null());
     let _redis = redis.kill_on_drop(true).spawn().expect("redis-server is installed");
-    let (address, redis_url) = (server().await, format!("redis://127.0.0.1:{port}"));
+    let (address, redis_url) = (start_http_server().await, format!("redis://127.0.0.1:{port}"));
     let (mut uses, mut store, mut options) = (Uses::default(), StoreUse::default(), Options::default());
     store.url = Some(redis_url.clone());
     (uses.http, uses.stores) = (vec![address.parse().unwrap()], [("default".to_owned(), store)].into());
@@ -70,12 +71,12 @@ async fn main() {
     let request =
         || Request::get(&url).body(Empty::<Bytes>::new().map_err(|e| match e {}).boxed_unsync()).unwrap();
     let plain = async || drop(client.request(request()).await.unwrap().collect().await.unwrap());
-    let ours =
-        async || drop(http.send(request(), Timeouts::each(SOON)).await.unwrap().collect().await.unwrap());
-    compare("an outgoing request", plain, ours).await;
+    let provider =
+        async || drop(http.send(request(), Timeouts::each(TIMEOUT)).await.unwrap().collect().await.unwrap());
+    compare("an outgoing request", plain, provider).await;
 
     let (store, value) = (providers.stores.unwrap().open("default").unwrap(), Some(vec![7; 256]));
-    store.set(vec![("key".into(), value.clone())], SOON).await.unwrap();
+    store.set(vec![("key".into(), value.clone())], TIMEOUT).await.unwrap();
     let mut client =
         redis::Client::open(redis_url).unwrap().get_multiplexed_async_connection().await.unwrap();
     let plain = async || {
@@ -84,6 +85,6 @@ async fn main() {
             value
         );
     };
-    let ours = async || assert_eq!(store.get(vec!["key".into()], SOON).await.unwrap()[0], value);
-    compare("a get from Redis", plain, ours).await;
+    let provider = async || assert_eq!(store.get(vec!["key".into()], TIMEOUT).await.unwrap()[0], value);
+    compare("a Redis GET", plain, provider).await;
 }

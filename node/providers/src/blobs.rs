@@ -1,15 +1,15 @@
-//! Containers of objects: in the mesh, in folders of the node, and in buckets that speak S3.
+//! Object containers, backed by the mesh, a local directory or an S3 bucket.
 
+mod directory;
 mod file_name;
-mod folder;
 mod parts;
 mod s3;
 
-use crate::connect::Exit;
+use crate::connect::Egress;
 use crate::limit;
 use crate::mesh_stores::MeshStores;
 use crate::tls::Tls;
-use folder::{Folder, Location};
+use directory::{AllowedDir, DirContainer};
 use orbweave_model::uses::{ContainerUse, SHARED_STORE};
 use orbweave_wasm::Container;
 pub use parts::PartSplitter;
@@ -19,36 +19,36 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tokio::sync::Semaphore;
 
-/// What the containers of all workloads share.
+/// The state shared by the containers of all workloads.
 pub(crate) struct Blobs {
-    /// Those that the node's operator allows, by name.
-    folders: BTreeMap<String, Arc<Location>>,
-    /// For the parts of objects that are in memory while they are sent.
-    parts: Arc<Semaphore>,
+    /// The directories that the node's operator allows, by name.
+    dirs: BTreeMap<String, Arc<AllowedDir>>,
+    /// Limits the number of upload parts buffered in memory.
+    part_permits: Arc<Semaphore>,
 }
 
 impl Blobs {
-    pub fn new(folders: BTreeMap<String, PathBuf>) -> Self {
-        let folders = folders.into_iter().map(|(name, path)| (name, Location::new(path))).collect();
-        Self { folders, parts: Arc::new(Semaphore::new(limit::PARTS_MAX)) }
+    pub fn new(dirs: BTreeMap<String, PathBuf>) -> Self {
+        let dirs = dirs.into_iter().map(|(name, path)| (name, AllowedDir::new(path))).collect();
+        Self { dirs, part_permits: Arc::new(Semaphore::new(limit::PARTS_MAX)) }
     }
 
-    /// None if the address is not one that this node can read.
-    pub fn bucket(
+    /// Creates a client for a container's bucket. Returns `None` if this node cannot parse its address.
+    pub fn open_bucket(
         &self,
         name: &str,
         used: &ContainerUse,
-        network: (&Arc<Exit>, &Arc<Tls>),
+        network: (&Arc<Egress>, &Arc<Tls>),
         secrets: &Path,
     ) -> Option<Bucket> {
-        Bucket::new((name, used), network, secrets, &self.parts)
+        Bucket::new((name, used), network, secrets, &self.part_permits)
     }
 
-    /// The containers that a manifest names, for one workload.
-    pub fn granted(
+    /// Opens the containers that a workload's manifest declares.
+    pub fn open_containers(
         &self,
         uses: &BTreeMap<String, ContainerUse>,
-        (exit, tls): (&Arc<Exit>, &Arc<Tls>),
+        (egress, tls): (&Arc<Egress>, &Arc<Tls>),
         secrets: &Path,
         mesh: Option<&dyn MeshStores>,
     ) -> BTreeMap<String, Arc<dyn Container>> {
@@ -57,14 +57,14 @@ impl Blobs {
                 return mesh?.container(shared.owner().as_str(), SHARED_STORE);
             }
             if used.mesh.is_some() {
-                return mesh?.container(&exit.workload, name);
+                return mesh?.container(&egress.workload, name);
             }
             if let Some(name) = &used.folder {
-                let location = self.folders.get(name).cloned();
-                return Some(Arc::new(Folder { name: name.clone(), location }));
+                let location = self.dirs.get(name).cloned();
+                return Some(Arc::new(DirContainer { name: name.clone(), location }));
             }
-            // One that this node does not know is none: see `Containers::open`.
-            let bucket = self.bucket(name, used, (exit, tls), secrets)?;
+            // A container of a type that this node does not support is omitted: see `Containers::open`.
+            let bucket = self.open_bucket(name, used, (egress, tls), secrets)?;
             Some(Arc::new(bucket))
         };
         uses.iter().filter_map(|(name, used)| Some((name.clone(), container(name, used)?))).collect()

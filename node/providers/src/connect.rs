@@ -1,11 +1,11 @@
-//! The way out: from a host that a manifest names, over the check of its addresses, to a connection.
+//! Outbound connections: checks a host against the manifest, resolves it, checks its addresses and connects.
 
 use crate::health::HealthRegistry;
 use crate::limit;
 use crate::policy::Policy;
 use crate::resolve::Resolve;
 use crate::secrets::Secrets;
-use crate::share::{Limit, Place, Places, Share};
+use crate::share::{ConnectionLimit, ConnectionLimiter, ConnectionPermit, WorkloadShare};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use orbweave_model::uses::Destination;
@@ -17,13 +17,13 @@ use tokio::net::TcpStream;
 use tokio::task::AbortHandle;
 use tokio::time::timeout;
 
-/// Connects over TCP.
+/// Opens TCP connections.
 pub trait Connect: Send + Sync {
-    /// Connects to an address that was checked.
+    /// Connects to an address that has passed the policy check.
     fn connect(&self, address: SocketAddr) -> BoxFuture<'static, io::Result<TcpStream>>;
 }
 
-/// Connects by the operating system.
+/// A connector that uses the operating system's sockets.
 #[derive(Default)]
 pub struct SystemConnector;
 
@@ -38,182 +38,199 @@ impl Connect for SystemConnector {
     }
 }
 
-/// What all workloads of a node share on their way out.
-pub(crate) struct Ways {
+/// The resolver, connector, policy, connection limit and secrets that all workloads on a node share.
+pub(crate) struct NodeEgress {
     pub resolver: Arc<dyn Resolve>,
     pub connector: Arc<dyn Connect>,
     pub policy: Policy,
-    pub places: Arc<Places>,
+    pub connections: Arc<ConnectionLimiter>,
     pub secrets: Option<Arc<dyn Secrets>>,
 }
 
-/// The way out of one workload.
-pub(crate) struct Exit {
-    /// Who it is. Jobs are called `job/NAME`, as no workload can be.
+/// One workload's access to the network, which enforces its address checks and connection limits.
+pub(crate) struct Egress {
+    /// The workload's name. Jobs use `job/NAME`, which is not a valid workload name and so cannot collide
+    /// with one.
     pub workload: String,
-    pub share: Share,
-    ways: Arc<Ways>,
-    told: Mutex<Option<Instant>>,
-    /// The state of the external providers that it has open.
+    pub share: WorkloadShare,
+    node: Arc<NodeEgress>,
+    last_warning: Mutex<Option<Instant>>,
+    /// Locks and returns the health trackers of the workload's open external providers.
     pub providers: HealthRegistry,
 }
 
-/// The task that reads and writes a connection. It ends with this.
-pub(crate) struct Driver(pub AbortHandle);
+/// A handle to the task that drives a connection. Dropping it aborts the task.
+pub(crate) struct ConnectionTask(pub AbortHandle);
 
-impl Drop for Driver {
+impl Drop for ConnectionTask {
     fn drop(&mut self) {
         self.0.abort();
     }
 }
 
-/// Why there is no connection. Nothing was sent. Workloads may read all of it: what a name leads to stands in the
-/// node's log alone.
+/// An error from opening a connection. No data was sent.
+///
+/// The messages are safe to show to workloads: resolved addresses appear only in the node's log.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Refusal {
-    #[error("the manifest does not name {host}:{port}: say `uses: {{ {field}: [\"{host}:{port}\"] }}` in it")]
-    NotNamed { host: String, port: u16, field: &'static str },
+pub(crate) enum ConnectError {
+    #[error("the manifest does not list {host}:{port}: add `uses: {{ {field}: [\"{host}:{port}\"] }}` to it")]
+    NotInManifest { host: String, port: u16, field: &'static str },
     #[error(
         "{0} has no public address: start the node with --allow-network and its range. For a private \
          network, but not for loopback, naming the IP address in the manifest also works"
     )]
-    Private(String),
-    #[error("{host} has no address: {why}")]
-    Unknown { host: String, why: String },
-    #[error("the address of {0} was not found in time")]
+    NoPublicAddress(String),
+    #[error("cannot resolve {host}: {reason}")]
+    LookupFailed { host: String, reason: String },
+    #[error("timed out resolving {0}")]
     LookupTimeout(String),
-    #[error("{0} did not answer in time")]
+    #[error("timed out connecting to {0}")]
     Timeout(String),
     #[error("{0}")]
-    Limit(Limit),
+    Limit(ConnectionLimit),
     #[error("{host} cannot be reached: {source}")]
     Failed { host: String, source: io::Error },
 }
 
-/// A host and a port as somebody asked for them, and what that is checked against.
+/// A requested host and port, with the manifest's destinations to check them against.
 #[derive(Clone, Copy)]
-pub(crate) struct Asked<'a> {
+pub(crate) struct ConnectRequest<'a> {
     pub host: &'a str,
     pub port: u16,
-    /// The port of a destination without one.
-    pub usual: u16,
-    /// What the manifest names.
-    pub named: &'a [Destination],
-    /// Where it does.
+    /// The port assumed for destinations that specify none.
+    pub default_port: u16,
+    /// The destinations that the manifest allows.
+    pub destinations: &'a [Destination],
+    /// The field of `uses` that lists the destinations, for error messages.
     pub field: &'static str,
 }
 
-impl Asked<'_> {
-    /// That nothing in the manifest names it.
-    pub fn refusal(&self) -> Refusal {
-        Refusal::NotNamed { host: self.host.to_owned(), port: self.port, field: self.field }
+impl ConnectRequest<'_> {
+    /// Returns the error for a destination that the manifest does not list.
+    pub fn not_in_manifest_error(&self) -> ConnectError {
+        ConnectError::NotInManifest { host: self.host.to_owned(), port: self.port, field: self.field }
     }
 }
 
-impl Exit {
-    pub fn new(workload: String, ways: &Arc<Ways>) -> Self {
-        let (share, told) = (Share::new(&ways.places), Mutex::default());
-        Self { workload, share, ways: Arc::clone(ways), told, providers: HealthRegistry::default() }
+impl Egress {
+    pub fn new(workload: String, node: &Arc<NodeEgress>) -> Self {
+        let (share, last_warning) = (WorkloadShare::new(&node.connections), Mutex::default());
+        Self { workload, share, node: Arc::clone(node), last_warning, providers: HealthRegistry::default() }
     }
 
-    /// The secrets of the mesh that this node has.
+    /// Returns the mesh secrets available on this node.
     pub fn secrets(&self) -> Option<&dyn Secrets> {
-        self.ways.secrets.as_deref()
+        self.node.secrets.as_deref()
     }
 
-    /// Tells the node's log what no guest is told. A guest may cause it as often as it likes.
-    pub fn tell(&self, what: &str) {
-        let mut told = self.told.lock().unwrap_or_else(PoisonError::into_inner);
-        if told.is_none_or(|at| at.elapsed() >= limit::TOLD_AGAIN) {
-            *told = Some(Instant::now());
-            tracing::warn!(workload = %self.workload, "{what}");
+    /// Logs a warning with details that are withheld from the guest. It is rate-limited, because a guest can
+    /// trigger it at will.
+    pub fn log_warning(&self, message: &str) {
+        let mut last_warning = self.last_warning.lock().unwrap_or_else(PoisonError::into_inner);
+        if last_warning.is_none_or(|at| at.elapsed() >= limit::TOLD_AGAIN) {
+            *last_warning = Some(Instant::now());
+            tracing::warn!(workload = %self.workload, "{message}");
         }
     }
 
-    /// The addresses that may be connected to, the best first.
-    pub async fn addresses(&self, asked: Asked<'_>, within: Duration) -> Result<Vec<IpAddr>, Refusal> {
-        let Asked { host, port, usual, named, .. } = asked;
-        if !named.iter().any(|destination| destination.is_host(host, port, usual)) {
-            return Err(asked.refusal());
+    /// Checks the host against the manifest and resolves it. Returns the permitted addresses, best first.
+    pub async fn resolve_allowed(
+        &self,
+        request: ConnectRequest<'_>,
+        time_limit: Duration,
+    ) -> Result<Vec<IpAddr>, ConnectError> {
+        let ConnectRequest { host, port, default_port, destinations, .. } = request;
+        if !destinations.iter().any(|destination| destination.is_host(host, port, default_port)) {
+            return Err(request.not_in_manifest_error());
         }
-        self.allowed(asked, self.found(host, within).await?)
+        self.filter_allowed(request, self.resolve(host, time_limit).await?)
     }
 
-    /// The addresses of a host, whether they may be connected to or not.
-    pub async fn found(&self, host: &str, within: Duration) -> Result<Vec<IpAddr>, Refusal> {
+    /// Resolves `host` without checking whether its addresses are permitted.
+    pub async fn resolve(&self, host: &str, time_limit: Duration) -> Result<Vec<IpAddr>, ConnectError> {
         let bare = host.trim_start_matches('[').trim_end_matches(']');
         if let Ok(address) = bare.parse::<IpAddr>() {
             return Ok(vec![address]);
         }
-        let unknown = |why: String| Refusal::Unknown { host: host.to_owned(), why };
-        let looking_up = async {
-            let turn = self.share.lookup().await.ok_or(io::ErrorKind::NotConnected)?;
-            self.ways.resolver.resolve(host.to_owned(), turn).await
+        let unknown = |reason: String| ConnectError::LookupFailed { host: host.to_owned(), reason };
+        let lookup = async {
+            let permit = self.share.acquire_lookup().await.ok_or(io::ErrorKind::NotConnected)?;
+            self.node.resolver.resolve(host.to_owned(), permit).await
         };
-        match timeout(within, looking_up).await {
-            Err(_) => Err(Refusal::LookupTimeout(host.to_owned())),
+        match timeout(time_limit, lookup).await {
+            Err(_) => Err(ConnectError::LookupTimeout(host.to_owned())),
             Ok(Err(error)) => Err(unknown(error.to_string())),
-            Ok(Ok(found)) if found.is_empty() => Err(unknown("the answer is empty".to_owned())),
+            Ok(Ok(found)) if found.is_empty() => Err(unknown("the lookup returned no addresses".to_owned())),
             Ok(Ok(found)) => Ok(found),
         }
     }
 
-    /// Those of a host's addresses that may be connected to; an error if there is none.
-    pub fn allowed(&self, asked: Asked<'_>, mut found: Vec<IpAddr>) -> Result<Vec<IpAddr>, Refusal> {
-        let Asked { host, port, usual, named, .. } = asked;
+    /// Filters a host's addresses to the permitted ones. Fails if all of them are denied.
+    pub fn filter_allowed(
+        &self,
+        request: ConnectRequest<'_>,
+        mut found: Vec<IpAddr>,
+    ) -> Result<Vec<IpAddr>, ConnectError> {
+        let ConnectRequest { host, port, default_port, destinations, .. } = request;
         let refused = found.first().copied();
         found.retain(|address| {
-            let is_named = named.iter().any(|destination| destination.is_address(*address, port, usual));
+            let is_named =
+                destinations.iter().any(|destination| destination.is_address(*address, port, default_port));
             self.may_reach(*address, is_named)
         });
         match refused.filter(|_| found.is_empty()) {
             Some(address) => {
-                self.tell(&format!("{host:?} is at {address}, which workloads may not reach here"));
-                Err(Refusal::Private(host.to_owned()))
+                self.log_warning(&format!(
+                    "{host:?} resolves to {address}, which workloads may not reach from this node"
+                ));
+                Err(ConnectError::NoPublicAddress(host.to_owned()))
             }
             None => Ok(found),
         }
     }
 
-    /// Whether an address may be connected to, which the manifest itself names or not.
+    /// Returns whether the policy permits `address`. `is_named` is whether the manifest lists this exact
+    /// address.
     pub fn may_reach(&self, address: IpAddr, is_named: bool) -> bool {
-        let policy = &self.ways.policy;
+        let policy = &self.node.policy;
         policy.allows(address) || (is_named && policy.allows_named(address))
     }
 
-    /// Waits for the right to one more connection.
-    pub async fn place(&self, within: Duration) -> Result<Place, Refusal> {
-        let place = timeout(within, self.share.place()).await.ok().flatten();
-        place.ok_or_else(|| Refusal::Limit(self.share.exhausted()))
+    /// Waits up to `time_limit` for a connection permit.
+    pub async fn acquire_connection(&self, time_limit: Duration) -> Result<ConnectionPermit, ConnectError> {
+        let permit = timeout(time_limit, self.share.acquire_connection()).await.ok().flatten();
+        permit.ok_or_else(|| ConnectError::Limit(self.share.exhausted_limit()))
     }
 
-    /// Connects to the first of these checked addresses that accepts. `host` is for the error.
+    /// Tries already checked addresses in order, and returns the first connection. `host` is used only in the
+    /// error.
     pub async fn connect_to(
         &self,
         host: &str,
         addresses: &[IpAddr],
         port: u16,
-    ) -> Result<TcpStream, Refusal> {
-        let mut last = io::Error::from(io::ErrorKind::NotFound);
+    ) -> Result<TcpStream, ConnectError> {
+        let mut last_error = io::Error::from(io::ErrorKind::NotFound);
         for address in addresses {
-            match self.ways.connector.connect(SocketAddr::new(*address, port)).await {
+            match self.node.connector.connect(SocketAddr::new(*address, port)).await {
                 Ok(stream) => return Ok(stream),
-                Err(error) => last = error,
+                Err(error) => last_error = error,
             }
         }
-        Err(Refusal::Failed { host: host.to_owned(), source: last })
+        Err(ConnectError::Failed { host: host.to_owned(), source: last_error })
     }
 
-    /// Connects to a host that the manifest names. The connection has its place for as long as it is open.
+    /// Connects to a host that the manifest lists. The returned permit must be held while the connection is
+    /// open.
     pub async fn connect(
         &self,
-        asked: Asked<'_>,
+        request: ConnectRequest<'_>,
         deadline: tokio::time::Instant,
-    ) -> Result<(TcpStream, Place), Refusal> {
-        let left = || deadline - tokio::time::Instant::now();
-        let addresses = self.addresses(asked, left()).await?;
-        let place = self.place(left()).await?;
-        let connected = timeout(left(), self.connect_to(asked.host, &addresses, asked.port)).await;
-        Ok((connected.map_err(|_| Refusal::Timeout(asked.host.to_owned()))??, place))
+    ) -> Result<(TcpStream, ConnectionPermit), ConnectError> {
+        let time_left = || deadline - tokio::time::Instant::now();
+        let addresses = self.resolve_allowed(request, time_left()).await?;
+        let permit = self.acquire_connection(time_left()).await?;
+        let connected = timeout(time_left(), self.connect_to(request.host, &addresses, request.port)).await;
+        Ok((connected.map_err(|_| ConnectError::Timeout(request.host.to_owned()))??, permit))
     }
 }

@@ -1,9 +1,10 @@
-//! What each workload on a node may use now. A manifest that changes it changes it for what runs already.
+//! Tracks the resources currently granted to each workload on a node. Manifest changes also apply to running
+//! instances.
 
 mod outages;
 
 use crate::blobs::Blobs;
-use crate::connect::{Connect, Exit, SystemConnector, Ways};
+use crate::connect::{Connect, Egress, NodeEgress, SystemConnector};
 use crate::http::{Client, placeholders};
 use crate::limit;
 use crate::mesh_stores::MeshStores;
@@ -11,9 +12,9 @@ use crate::network::Tcp;
 use crate::policy::Policy;
 use crate::resolve::{Resolve, SystemResolver};
 use crate::secrets::{self, Secrets};
-use crate::share::Places;
-use crate::stores::memory::{Memory, Total};
-use crate::stores::nats::Nats;
+use crate::share::ConnectionLimiter;
+use crate::stores::memory::{MemoryBudget, MemoryStore};
+use crate::stores::nats::NatsStore;
 use crate::stores::redis::Redis;
 use crate::swap::{Binding, Peers, Switch};
 use crate::tls::Tls;
@@ -34,30 +35,30 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-/// How a node provides. Begin with the default.
+/// The configuration of a node's providers. Start from the default value.
 #[non_exhaustive]
 pub struct Options {
-    /// Which addresses may be reached.
+    /// The policy that determines which addresses workloads may reach.
     pub policy: Policy,
-    /// Where the files of logins are that manifests name.
+    /// The directory of the login files that manifests refer to.
     pub secrets: PathBuf,
-    /// Folders that workloads may use, by the names that manifests call them.
+    /// The directories that workloads may use, keyed by their names in manifests.
     pub folders: BTreeMap<String, PathBuf>,
-    /// Where the files of guests are; without it they have none.
+    /// The storage for guests' files. If `None`, guests have no files.
     pub files: Option<FileSpace>,
-    /// Who looks names up.
+    /// The DNS resolver.
     pub resolver: Arc<dyn Resolve>,
-    /// Who connects.
+    /// The TCP connector.
     pub connector: Arc<dyn Connect>,
-    /// The certificates that are trusted; those of the operating system if there are none.
+    /// The trusted root certificates. If `None`, those of the operating system are used.
     pub roots: Option<RootCertStore>,
-    /// Connections that all workloads together may have.
+    /// Maximum number of connections across all workloads.
     pub connections_max: usize,
-    /// The stores of the mesh.
+    /// Access to `mesh` stores and containers.
     pub mesh: Option<Arc<dyn MeshStores>>,
-    /// The secrets of the mesh.
+    /// Access to the mesh's secrets.
     pub sealed: Option<Arc<dyn Secrets>>,
-    /// The other nodes, with which a store changes its provider.
+    /// Access to the other nodes, for coordinating a store's migration to another provider.
     pub peers: Option<Arc<dyn Peers>>,
 }
 
@@ -84,32 +85,32 @@ impl Default for Options {
 pub struct NodeProviders(Arc<Shared>);
 
 struct Shared {
-    ways: Arc<Ways>,
+    egress: Arc<NodeEgress>,
     tls: Arc<Tls>,
     secrets: PathBuf,
     blobs: Blobs,
     files: Option<Arc<FileSpace>>,
-    memory: Arc<Total>,
+    memory: Arc<MemoryBudget>,
     mesh: Option<Arc<dyn MeshStores>>,
     peers: Option<Arc<dyn Peers>>,
     workloads: Mutex<BTreeMap<String, Arc<Workload>>>,
 }
 
-/// What one workload may use now.
+/// One workload's current grants and long-lived state.
 struct Workload {
-    granted: ArcSwap<Granted>,
-    lasting: Lasting,
+    grants: ArcSwap<Grants>,
+    retained: RetainedState,
 }
 
-/// What outlives a change.
-struct Lasting {
-    exit: Arc<Exit>,
+/// The state of a workload that is retained when its grants change.
+struct RetainedState {
+    egress: Arc<Egress>,
     stores: Mutex<BTreeMap<String, Binding>>,
-    /// What its stores in memory hold.
-    total: Arc<Total>,
+    /// The total size of the workload's in-memory stores.
+    memory_usage: Arc<MemoryBudget>,
 }
 
-struct Granted {
+struct Grants {
     uses: Uses,
     http: Client,
     tcp: Tcp,
@@ -120,7 +121,7 @@ struct Granted {
 }
 
 impl NodeProviders {
-    /// Nothing is granted yet.
+    /// Creates the providers of a node, with no grants.
     pub fn new(options: Options) -> Self {
         let Options {
             policy,
@@ -135,26 +136,26 @@ impl NodeProviders {
             sealed,
             peers,
         } = options;
-        let places = Arc::new(Places::new(connections_max));
-        let ways = Arc::new(Ways { resolver, connector, policy, places, secrets: sealed });
-        let memory = Arc::new(Total::new(limit::MEMORY_BYTES_ALL_MAX, None));
+        let connections = Arc::new(ConnectionLimiter::new(connections_max));
+        let egress = Arc::new(NodeEgress { resolver, connector, policy, connections, secrets: sealed });
+        let memory = Arc::new(MemoryBudget::new(limit::MEMORY_BYTES_ALL_MAX, None));
         let (tls, blobs, workloads) = (Arc::new(Tls::new(roots)), Blobs::new(folders), Mutex::default());
         let files = files.map(Arc::new);
-        Self(Arc::new(Shared { ways, tls, secrets, blobs, files, memory, mesh, peers, workloads }))
+        Self(Arc::new(Shared { egress, tls, secrets, blobs, files, memory, mesh, peers, workloads }))
     }
 
-    /// Grants this to a workload from now on, and no more what it had. Within a tokio runtime.
+    /// Grants `uses` to a workload, replacing its previous grants. Must be called within a tokio runtime.
     pub fn grant(&self, workload: &str, uses: &Uses) -> Providers {
         let mut workloads = self.workloads();
         let workload = match workloads.get(workload) {
             Some(known) => {
-                if known.granted.load().uses != *uses {
-                    known.granted.store(Arc::new(self.granted(&known.lasting, uses)));
+                if known.grants.load().uses != *uses {
+                    known.grants.store(Arc::new(self.build_grants(&known.retained, uses)));
                 }
                 Arc::clone(known)
             }
             None => {
-                let new = self.workload(workload.to_owned(), uses);
+                let new = self.new_workload(workload.to_owned(), uses);
                 workloads.insert(workload.to_owned(), Arc::clone(&new));
                 new
             }
@@ -162,34 +163,35 @@ impl NodeProviders {
         workload.providers(self.0.files.as_ref())
     }
 
-    /// Grants this to a job, for as long as the providers are held. Whoever has the same name later begins
-    /// without anything of it.
+    /// Grants `uses` to a job for as long as the returned providers are held. A later job with the same name
+    /// inherits no state.
     pub fn grant_job(&self, job: &str, uses: &Uses) -> Providers {
         let mut uses = uses.clone();
-        // Jobs have no stores in the mesh, and no namespace check has been made for them.
+        // Jobs cannot have `mesh` stores, and their access to shared stores was not checked against a
+        // namespace.
         uses.retain_shared(|_| false);
-        self.workload(format!("job/{job}"), &uses).providers(self.0.files.as_ref())
+        self.new_workload(format!("job/{job}"), &uses).providers(self.0.files.as_ref())
     }
 
-    fn workload(&self, name: String, uses: &Uses) -> Arc<Workload> {
-        let exit = Arc::new(Exit::new(name, &self.0.ways));
-        let total = Total::new(limit::MEMORY_BYTES_MAX, Some(Arc::clone(&self.0.memory)));
-        let lasting = Lasting { exit, stores: Mutex::default(), total: Arc::new(total) };
-        let granted = ArcSwap::from_pointee(self.granted(&lasting, uses));
-        Arc::new(Workload { granted, lasting })
+    fn new_workload(&self, name: String, uses: &Uses) -> Arc<Workload> {
+        let egress = Arc::new(Egress::new(name, &self.0.egress));
+        let total = MemoryBudget::new(limit::MEMORY_BYTES_MAX, Some(Arc::clone(&self.0.memory)));
+        let retained = RetainedState { egress, stores: Mutex::default(), memory_usage: Arc::new(total) };
+        let grants = ArcSwap::from_pointee(self.build_grants(&retained, uses));
+        Arc::new(Workload { grants, retained })
     }
 
-    /// What a workload may use now.
+    /// Returns the resources currently granted to a workload.
     pub fn uses(&self, workload: &str) -> Option<Uses> {
-        self.workloads().get(workload).map(|workload| workload.granted.load().uses.clone())
+        self.workloads().get(workload).map(|workload| workload.grants.load().uses.clone())
     }
 
-    /// The secrets whose values a workload reads now.
+    /// Returns the names of the secrets whose values a workload can currently read.
     pub fn readable_secrets(&self, workload: &str) -> Vec<String> {
-        let Some(granted) = self.workloads().get(workload).map(|known| known.granted.load()) else {
+        let Some(grants) = self.workloads().get(workload).map(|known| known.grants.load()) else {
             return Vec::new();
         };
-        granted
+        grants
             .uses
             .secrets
             .iter()
@@ -198,15 +200,15 @@ impl NodeProviders {
             .collect()
     }
 
-    /// How far the migration of a workload's store is here.
+    /// Returns the progress of a workload's store migration on this node.
     pub fn migration(&self, workload: &str) -> Option<Report> {
         let workload = Arc::clone(self.workloads().get(workload)?);
-        let trial = workload.granted.load().trial.as_ref().map(BucketTrial::report);
-        trial.or_else(|| workload.lasting.stores().values().find_map(Binding::report))
+        let trial = workload.grants.load().trial.as_ref().map(BucketTrial::report);
+        trial.or_else(|| workload.retained.stores().values().find_map(Binding::report))
     }
 
-    /// Looks again at what each workload may use: one for which there is nothing more has nothing, and
-    /// what it had in memory is gone.
+    /// Refreshes the grants of each workload from `uses_of`. If that returns `None`, the workload loses all
+    /// grants and its in-memory stores.
     pub fn review(&self, uses_of: impl Fn(&str) -> Option<Uses>) {
         let names: Vec<String> = self.workloads().keys().cloned().collect();
         for name in names {
@@ -220,45 +222,47 @@ impl NodeProviders {
         }
     }
 
-    fn granted(&self, lasting: &Lasting, uses: &Uses) -> Granted {
-        let (Shared { tls, secrets, blobs, mesh, peers, .. }, Lasting { exit, total, .. }) =
-            (&*self.0, lasting);
+    fn build_grants(&self, retained: &RetainedState, uses: &Uses) -> Grants {
+        let (
+            Shared { tls, secrets, blobs, mesh, peers, .. },
+            RetainedState { egress, memory_usage: total, .. },
+        ) = (&*self.0, retained);
         let open = |name: &str, used: &StoreUse| -> Option<Arc<dyn Store>> {
             if let Some(shared) = used.shared() {
                 return mesh.as_ref()?.open(shared.owner().as_str(), SHARED_STORE);
             }
             let StoreUse { url, secret, .. } = used;
-            let Some(url) = url else { return Some(Arc::new(Memory::new(total))) };
+            let Some(url) = url else { return Some(Arc::new(MemoryStore::new(total))) };
             if url == MESH {
-                return mesh.as_ref()?.open(&exit.workload, name);
+                return mesh.as_ref()?.open(&egress.workload, name);
             }
-            // One that this node does not know is none: see `Stores::open`.
+            // A store of a type that this node does not support is omitted: see `Stores::open`.
             let secret = secret.as_ref().map(|secret| (secrets.clone(), secret.clone()));
             match (url.parse(), url.parse()) {
-                (Ok(redis), _) => Some(Arc::new(Redis::new((name, url), redis, secret, (exit, tls)))),
-                (_, Ok(nats)) => Some(Arc::new(Nats::new((name, url), nats, secret, (exit, tls)))),
+                (Ok(redis), _) => Some(Arc::new(Redis::new((name, url), redis, secret, (egress, tls)))),
+                (_, Ok(nats)) => Some(Arc::new(NatsStore::new((name, url), nats, secret, (egress, tls)))),
                 _ => None,
             }
         };
-        let mut stores = lasting.stores();
-        let mut before = std::mem::take(&mut *stores);
+        let mut stores = retained.stores();
+        let mut previous = std::mem::take(&mut *stores);
         for (name, used) in &uses.stores {
             let migration = uses.migration.as_ref().filter(|migration| migration.store == *name);
-            let around = (&open as _, exit.workload.as_str(), peers.as_ref());
-            let binding = Binding::follow(before.remove(name), (name, used), migration, around);
+            let context = (&open as _, egress.workload.as_str(), peers.as_ref());
+            let binding = Binding::update(previous.remove(name), (name, used), migration, context);
             stores.extend(binding.map(|binding| (name.clone(), binding)));
         }
-        let bucket = |used: &ContainerUse| blobs.bucket("", used, (exit, tls), secrets);
-        Granted {
+        let bucket = |used: &ContainerUse| blobs.open_bucket("", used, (egress, tls), secrets);
+        Grants {
             trial: uses.trial.as_ref().map(|trial| BucketTrial::start(trial.id, bucket(&trial.container))),
             stores: stores
                 .iter()
                 .map(|(name, binding)| (name.clone(), Arc::clone(&binding.switch)))
                 .collect(),
-            containers: blobs.granted(&uses.containers, (exit, tls), secrets, mesh.as_deref()),
-            http: Client::new(uses.http.clone(), exit, tls),
-            tcp: Tcp::new(uses.tcp.clone(), exit),
-            mounts: Arc::new(mounts(uses)),
+            containers: blobs.open_containers(&uses.containers, (egress, tls), secrets, mesh.as_deref()),
+            http: Client::new(uses.http.clone(), egress, tls),
+            tcp: Tcp::new(uses.tcp.clone(), egress),
+            mounts: Arc::new(build_mounts(uses)),
             uses: uses.clone(),
         }
     }
@@ -268,7 +272,7 @@ impl NodeProviders {
     }
 }
 
-impl Lasting {
+impl RetainedState {
     fn stores(&self) -> MutexGuard<'_, BTreeMap<String, Binding>> {
         self.stores.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -281,7 +285,7 @@ impl Workload {
         providers.http = Some(Arc::clone(&self) as Arc<dyn HttpClient>);
         providers.network = Some(Arc::clone(&self) as Arc<dyn Network>);
         providers.containers = Some(Arc::clone(&self) as Arc<dyn Containers>);
-        let mounted = files.map(|space| Mounted(Arc::clone(&self), Arc::clone(space)));
+        let mounted = files.map(|space| WorkloadFiles(Arc::clone(&self), Arc::clone(space)));
         providers.files = mounted.map(|mounted| Arc::new(mounted) as Arc<dyn Files>);
         providers.stores = Some(self as Arc<dyn Stores>);
         providers
@@ -290,16 +294,16 @@ impl Workload {
 
 impl Config for Workload {
     fn get(&self, key: &str) -> Option<String> {
-        let uses = &self.granted.load().uses;
+        let uses = &self.grants.load().uses;
         match uses.secrets.get(key) {
-            Some(used) => secrets::read(self.lasting.exit.secrets()?, key, used),
+            Some(used) => secrets::value_for_guest(self.retained.egress.secrets()?, key, used),
             None => uses.config.get(key).cloned(),
         }
     }
 
-    /// Without secrets: programs like to print this.
+    /// Omits secrets, because programs often print their whole configuration.
     fn all(&self) -> Vec<(String, String)> {
-        self.granted.load().uses.config.clone().into_iter().collect()
+        self.grants.load().uses.config.clone().into_iter().collect()
     }
 }
 
@@ -309,13 +313,14 @@ impl HttpClient for Workload {
         mut request: Request<HttpBody>,
         timeouts: Timeouts,
     ) -> BoxFuture<'static, Result<Response<HttpBody>, HttpFailure>> {
-        let granted = self.granted.load();
-        if let Some(secrets) = self.lasting.exit.secrets().filter(|_| !granted.uses.secrets.is_empty())
-            && let Err(failure) = placeholders::fill(secrets, &granted.uses.secrets, &mut request)
+        let grants = self.grants.load();
+        if let Some(secrets) = self.retained.egress.secrets().filter(|_| !grants.uses.secrets.is_empty())
+            && let Err(failure) =
+                placeholders::substitute_placeholders(secrets, &grants.uses.secrets, &mut request)
         {
             return Box::pin(std::future::ready(Err(failure)));
         }
-        granted.http.send(request, timeouts)
+        grants.http.send(request, timeouts)
     }
 }
 
@@ -325,36 +330,36 @@ impl Network for Workload {
         host: String,
         within: Duration,
     ) -> BoxFuture<'static, Result<Vec<IpAddr>, LookupError>> {
-        self.granted.load().tcp.look_up(host, within)
+        self.grants.load().tcp.look_up(host, within)
     }
 
     fn may_connect(&self, address: SocketAddr) -> bool {
-        self.granted.load().tcp.may_connect(address)
+        self.grants.load().tcp.may_connect(address)
     }
 
     fn socket(&self) -> Option<SocketPlace> {
-        self.lasting.exit.share.place_now().map(|place| Box::new(place) as SocketPlace)
+        self.retained.egress.share.try_acquire_connection().map(|place| Box::new(place) as SocketPlace)
     }
 }
 
 impl Stores for Workload {
     fn open(&self, name: &str) -> Option<Arc<dyn Store>> {
-        self.granted.load().stores.get(name).map(Switch::open)
+        self.grants.load().stores.get(name).map(Switch::open)
     }
 }
 
 impl Containers for Workload {
     fn open(&self, name: &str) -> Option<Arc<dyn Container>> {
-        self.granted.load().containers.get(name).cloned()
+        self.grants.load().containers.get(name).cloned()
     }
 }
 
-/// The files of a workload, and where they are.
-struct Mounted(Arc<Workload>, Arc<FileSpace>);
+/// A workload's mounts, and the storage that backs them.
+struct WorkloadFiles(Arc<Workload>, Arc<FileSpace>);
 
-impl Files for Mounted {
+impl Files for WorkloadFiles {
     fn mounts(&self) -> Arc<Mounts> {
-        Arc::clone(&self.0.granted.load().mounts)
+        Arc::clone(&self.0.grants.load().mounts)
     }
 
     fn space(&self) -> Arc<FileSpace> {
@@ -362,7 +367,7 @@ impl Files for Mounted {
     }
 }
 
-fn mounts(uses: &Uses) -> Mounts {
+fn build_mounts(uses: &Uses) -> Mounts {
     let mut mounts = Mounts::default();
     for (path, used) in uses.files.iter().filter(|(path, _)| is_guest_path(path)) {
         match used.bytes_max {

@@ -1,36 +1,36 @@
-//! Tracks which external providers fail, since when and why.
+//! Tracks which external providers are failing, with the start time and cause of each outage.
 
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant, SystemTime};
 
-/// An outage lasts at least so long after its last failure, so that a provider that fails in part does not flap.
-const QUIET_FOR: Duration = Duration::from_secs(3);
-/// If the server refuses one kind of request, only a success of that kind shows a recovery. Without either, the
-/// outage ends after this.
-const REFUSAL_LASTS: Duration = Duration::from_secs(300);
-/// A server's error message may be of any length.
+/// Minimum time that an outage lasts after its last failure, so that a partly failing provider does not flap.
+const QUIET_PERIOD: Duration = Duration::from_secs(3);
+/// Time after which an outage caused by a refused read or write can end without a success of the same kind.
+/// Until then, only such a success counts as a recovery.
+const REFUSAL_TTL: Duration = Duration::from_secs(300);
+/// Maximum length of a recorded error message. Servers' messages can be arbitrarily long.
 const REASON_CHARS_MAX: usize = 400;
 
-/// The kind of a request. A read may be repeated after it has reached the server.
+/// The kind of a request. Only reads may be retried after they have reached the server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Access {
     Read,
     Write,
 }
 
-/// A provider that fails on this node.
+/// An ongoing failure of an external provider on this node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Outage {
-    /// The workload that uses it.
+    /// The workload that uses the provider.
     pub workload: String,
-    /// `keyvalue.NAME` or `blobstore.NAME`.
+    /// The provider's name: `keyvalue.NAME` or `blobstore.NAME`.
     pub name: String,
-    /// Its address, which has no login.
+    /// The provider's URL, without credentials.
     pub url: String,
     /// The time of the first failure.
     pub since: SystemTime,
-    /// The last error.
+    /// The most recent error message.
     pub reason: String,
 }
 
@@ -44,34 +44,36 @@ impl HealthRegistry {
     }
 }
 
-/// The state of one provider of one workload.
+/// The health of one external provider of one workload.
 pub(crate) struct Health {
     name: String,
     url: String,
-    /// Whether `failing` is set, for requests that succeed to check without a lock.
+    /// Whether `failing` is set. Lets successful requests check this without taking the lock.
     has_failed: AtomicBool,
-    failing: Mutex<Option<Failing>>,
+    failing: Mutex<Option<OutageState>>,
 }
 
-struct Failing {
+struct OutageState {
     since: SystemTime,
-    last: Instant,
+    last_failure: Instant,
     reason: String,
-    /// A request has succeeded since the last failure.
+    /// Whether a request has succeeded since the last failure.
     has_recovered: bool,
-    /// The kind of request that the server has refused, and not accepted since.
+    /// The kind of request that the server refused and has not accepted since.
     refused: Option<Access>,
 }
 
-impl Failing {
-    fn is_over(&self) -> bool {
-        self.has_recovered && self.last.elapsed() >= self.refused.map_or(QUIET_FOR, |_| REFUSAL_LASTS)
+impl OutageState {
+    fn has_ended(&self) -> bool {
+        self.has_recovered
+            && self.last_failure.elapsed() >= self.refused.map_or(QUIET_PERIOD, |_| REFUSAL_TTL)
     }
 }
 
 impl Health {
-    /// The state of a provider. All connections to it share one.
-    pub fn of(registry: &HealthRegistry, name: String, url: &str) -> Arc<Self> {
+    /// Returns the health tracker of a provider, creating it if needed. All connections to the provider share
+    /// it.
+    pub fn get_or_create(registry: &HealthRegistry, name: String, url: &str) -> Arc<Self> {
         Self::find(registry, &name, url).unwrap_or_else(|| {
             let (has_failed, failing) = Default::default();
             let health = Arc::new(Self { name, url: url.to_owned(), has_failed, failing });
@@ -88,8 +90,8 @@ impl Health {
             .find(|health| health.name == name && health.url == url)
     }
 
-    /// The server has responded, and has accepted this kind of request if one is given.
-    pub fn responded(&self, accepted: Option<Access>) {
+    /// Records a response from the server. `accepted` is the kind of request that it accepted, if any.
+    pub fn record_response(&self, accepted: Option<Access>) {
         if self.has_failed.load(Relaxed)
             && let Some(failing) = self.failing().as_mut()
         {
@@ -98,25 +100,27 @@ impl Health {
         }
     }
 
-    /// A request has failed. `refused` is its kind if the server may still accept the other kind.
-    pub fn failed(&self, reason: &str, refused: Option<Access>) {
+    /// Records a failed request. `refused` is the request's kind, if the server may still accept the other
+    /// kind.
+    pub fn record_failure(&self, reason: &str, refused: Option<Access>) {
         let mut failing = self.failing();
         let since = failing.as_ref().map_or_else(SystemTime::now, |failing| failing.since);
         let reason = reason.chars().filter(|c| !c.is_control()).take(REASON_CHARS_MAX).collect();
-        *failing = Some(Failing { since, last: Instant::now(), reason, has_recovered: false, refused });
+        *failing =
+            Some(OutageState { since, last_failure: Instant::now(), reason, has_recovered: false, refused });
         self.has_failed.store(true, Relaxed);
     }
 
     pub fn outage(&self, workload: &str) -> Option<Outage> {
         let failing = self.failing();
-        let Failing { since, reason, .. } = failing.as_ref()?;
+        let OutageState { since, reason, .. } = failing.as_ref()?;
         let (name, url) = (self.name.clone(), self.url.clone());
         Some(Outage { workload: workload.to_owned(), name, url, since: *since, reason: reason.clone() })
     }
 
-    fn failing(&self) -> MutexGuard<'_, Option<Failing>> {
+    fn failing(&self) -> MutexGuard<'_, Option<OutageState>> {
         let mut failing = self.failing.lock().unwrap_or_else(PoisonError::into_inner);
-        if failing.take_if(|failing| failing.is_over()).is_some() {
+        if failing.take_if(|failing| failing.has_ended()).is_some() {
             self.has_failed.store(false, Relaxed);
         }
         failing

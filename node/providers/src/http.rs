@@ -1,4 +1,4 @@
-//! Outgoing HTTP of one workload: HTTP/1.1 over connections that are kept for the next request.
+//! The outgoing HTTP/1.1 client of one workload, with keep-alive connections.
 
 mod body;
 mod buffered;
@@ -6,13 +6,13 @@ mod error;
 pub(crate) mod placeholders;
 mod pool;
 
-use crate::connect::{Asked, Driver, Exit, Refusal};
-use crate::entered::entered;
+use crate::connect::{ConnectError, ConnectRequest, ConnectionTask, Egress};
 use crate::limit;
-use crate::share::{Limit, Place};
+use crate::runtime_context::in_runtime;
+use crate::share::{ConnectionLimit, ConnectionPermit};
 use crate::tls::Tls;
 use body::ResponseBody;
-use error::{of_exchange, of_refusal, of_tls};
+use error::{from_connect_error, from_hyper_error, from_tls_error};
 use futures::future::BoxFuture;
 use http::uri::Scheme;
 use http::{HeaderValue, Method, Request, Response, Uri, header};
@@ -28,21 +28,21 @@ use tokio::runtime::Handle;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, timeout, timeout_at};
 
-type Answer<T> = Result<T, HttpFailure>;
+type HttpResult<T> = Result<T, HttpFailure>;
 
-/// Sends the requests of one workload.
+/// An HTTP client for the requests of one workload.
 #[derive(Clone)]
 pub(crate) struct Client(Arc<Shared>);
 
 struct Shared {
-    named: Vec<Destination>,
-    exit: Arc<Exit>,
+    destinations: Vec<Destination>,
+    egress: Arc<Egress>,
     tls: Arc<Tls>,
     pool: Arc<Pool>,
     runtime: Handle,
 }
 
-/// Where a request goes.
+/// The scheme, host and port of a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Target {
     pub is_https: bool,
@@ -51,10 +51,10 @@ pub(crate) struct Target {
 }
 
 impl Target {
-    pub fn of(uri: &Uri) -> Option<Self> {
+    pub fn from_uri(uri: &Uri) -> Option<Self> {
         let is_https = uri.scheme() == Some(&Scheme::HTTPS);
         let authority = uri.authority()?;
-        // A name and a password before the host would mislead whoever reads the log.
+        // Reject a user name or password before the host, which would mislead readers of the log.
         let host = authority.host().to_ascii_lowercase();
         (!authority.as_str().contains('@') && !host.is_empty()).then(|| Self {
             is_https,
@@ -63,107 +63,121 @@ impl Target {
         })
     }
 
-    /// Whether it is one of these.
-    pub fn is_among(&self, named: &[Destination]) -> bool {
-        let Asked { host, port, usual, .. } = self.asked(named);
-        named.iter().any(|destination| destination.is_host(host, port, usual))
+    /// Returns whether the target matches any of `destinations`.
+    pub fn matches_any(&self, destinations: &[Destination]) -> bool {
+        let ConnectRequest { host, port, default_port, .. } = self.connect_request(destinations);
+        destinations.iter().any(|destination| destination.is_host(host, port, default_port))
     }
 
-    fn asked<'a>(&'a self, named: &'a [Destination]) -> Asked<'a> {
-        let usual = if self.is_https { 443 } else { 80 };
-        Asked { host: &self.host, port: self.port, usual, named, field: "http" }
+    fn connect_request<'a>(&'a self, destinations: &'a [Destination]) -> ConnectRequest<'a> {
+        let default_port = if self.is_https { 443 } else { 80 };
+        ConnectRequest { host: &self.host, port: self.port, default_port, destinations, field: "http" }
     }
 }
 
 impl Client {
-    /// Sends requests to these destinations alone. Within a tokio runtime.
-    pub fn new(named: Vec<Destination>, exit: &Arc<Exit>, tls: &Arc<Tls>) -> Self {
+    /// Creates a client that may reach only `destinations`. Must be called within a tokio runtime.
+    pub fn new(destinations: Vec<Destination>, egress: &Arc<Egress>, tls: &Arc<Tls>) -> Self {
         Self(Arc::new(Shared {
-            named,
-            exit: Arc::clone(exit),
+            destinations,
+            egress: Arc::clone(egress),
             tls: Arc::clone(tls),
-            pool: Pool::new(exit),
+            pool: Pool::new(egress),
             runtime: Handle::current(),
         }))
     }
 
-    /// Sends one.
+    /// Sends a request.
     pub fn send(
         &self,
         request: Request<HttpBody>,
         timeouts: Timeouts,
-    ) -> BoxFuture<'static, Answer<Response<HttpBody>>> {
+    ) -> BoxFuture<'static, HttpResult<Response<HttpBody>>> {
         let shared = Arc::clone(&self.0);
-        entered(&self.0.runtime, async move { shared.exchange(request, timeouts).await })
+        in_runtime(&self.0.runtime, async move { shared.exchange(request, timeouts).await })
     }
 }
 
 impl Shared {
-    async fn exchange(&self, request: Request<HttpBody>, timeouts: Timeouts) -> Answer<Response<HttpBody>> {
-        let target = Target::of(request.uri()).ok_or(HttpError::HttpRequestUriInvalid)?;
-        // A tunnel would lead where nothing is checked.
+    async fn exchange(
+        &self,
+        request: Request<HttpBody>,
+        timeouts: Timeouts,
+    ) -> HttpResult<Response<HttpBody>> {
+        let target = Target::from_uri(request.uri()).ok_or(HttpError::HttpRequestUriInvalid)?;
+        // A tunnel would bypass the destination checks.
         if request.method() == Method::CONNECT {
             return Err(HttpError::HttpRequestMethodInvalid.into());
         }
-        if !target.is_among(&self.named) {
-            return Err(of_refusal(target.asked(&self.named).refusal()));
+        if !target.matches_any(&self.destinations) {
+            return Err(from_connect_error(
+                target.connect_request(&self.destinations).not_in_manifest_error(),
+            ));
         }
-        let mut request = in_origin_form(request)?;
+        let mut request = to_origin_form(request)?;
         let (deadline, mut permit) = (Instant::now() + timeouts.connect, None);
         if let Some(Caller(first)) = request.extensions_mut().remove() {
-            let waited = timeout_at(deadline, self.exit.share.request(first)).await;
-            permit = Some(waited.ok().flatten().ok_or_else(|| of_refusal(Refusal::Limit(Limit::Parallel)))?);
+            let waited = timeout_at(deadline, self.egress.share.acquire_request(first)).await;
+            permit = Some(
+                waited
+                    .ok()
+                    .flatten()
+                    .ok_or_else(|| from_connect_error(ConnectError::Limit(ConnectionLimit::Parallel)))?,
+            );
         }
-        // One that was closed meanwhile gives the request back.
+        // A pooled connection that has been closed returns the request unsent, so try the next one.
         while let Some(connection) = self.pool.take(&target) {
-            match self.send_over((connection, &mut permit), request, timeouts).await {
+            match self.send_on_connection((connection, &mut permit), request, timeouts).await {
                 Ok(response) => return Ok(response),
                 Err((_, Some(unsent))) => request = unsent,
                 Err((failure, None)) => return Err(failure),
             }
         }
         let connection = self.connect(&target, deadline).await?;
-        self.send_over((connection, &mut permit), request, timeouts).await.map_err(|(failure, _)| failure)
+        self.send_on_connection((connection, &mut permit), request, timeouts)
+            .await
+            .map_err(|(failure, _)| failure)
     }
 
-    async fn connect(&self, target: &Target, deadline: Instant) -> Answer<Connection> {
-        let connected = self.exit.connect(target.asked(&self.named), deadline);
-        let (stream, place) = connected.await.map_err(of_refusal)?;
+    async fn connect(&self, target: &Target, deadline: Instant) -> HttpResult<Connection> {
+        let connected = self.egress.connect(target.connect_request(&self.destinations), deadline);
+        let (stream, permit) = connected.await.map_err(from_connect_error)?;
         let (sender, driver) = if target.is_https {
-            let greeted = timeout_at(deadline, self.tls.greet(&target.host, stream)).await;
-            let stream = greeted.map_err(|_| HttpError::ConnectionTimeout)?.map_err(of_tls)?;
-            self.shake_hands(stream, place).await?
+            let handshake = timeout_at(deadline, self.tls.handshake(&target.host, stream)).await;
+            let stream = handshake.map_err(|_| HttpError::ConnectionTimeout)?.map_err(from_tls_error)?;
+            self.http_handshake(stream, permit).await?
         } else {
-            self.shake_hands(stream, place).await?
+            self.http_handshake(stream, permit).await?
         };
         Ok(Connection::new(target.clone(), sender, driver))
     }
 
-    async fn shake_hands(
+    async fn http_handshake(
         &self,
         stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
-        place: Place,
-    ) -> Answer<(http1::SendRequest<HttpBody>, Driver)> {
+        permit: ConnectionPermit,
+    ) -> HttpResult<(http1::SendRequest<HttpBody>, ConnectionTask)> {
         let mut builder = http1::Builder::new();
         builder.max_buf_size(limit::HTTP_HEAD_BYTES_MAX);
-        let (sender, connection) = builder.handshake(TokioIo::new(stream)).await.map_err(of_exchange)?;
+        let (sender, connection) = builder.handshake(TokioIo::new(stream)).await.map_err(from_hyper_error)?;
         let driver = self.runtime.spawn(async move {
-            let _place = place;
+            let _permit = permit;
             if let Err(error) = connection.await {
-                tracing::debug!(%error, "a connection of a workload ended");
+                tracing::debug!(%error, "a workload's HTTP connection closed with an error");
             }
         });
-        Ok((sender, Driver(driver.abort_handle())))
+        Ok((sender, ConnectionTask(driver.abort_handle())))
     }
 
-    /// The response, or a failure with the request if nothing of it was sent.
-    async fn send_over(
+    /// Sends a request on `connection`. A failure includes the request if none of it was sent.
+    async fn send_on_connection(
         &self,
         (mut connection, permit): (Connection, &mut Option<OwnedSemaphorePermit>),
         request: Request<HttpBody>,
         timeouts: Timeouts,
     ) -> Result<Response<HttpBody>, (HttpFailure, Option<Request<HttpBody>>)> {
-        // A server may have answered before it read all: then the last request is still being sent.
+        // If the server responded before reading the whole previous request, that request may still be in
+        // transit.
         let ready = timeout(limit::HTTP_REUSE.min(timeouts.connect), connection.sender.ready());
         if !matches!(ready.await, Ok(Ok(()))) {
             return Err((HttpError::ConnectionTerminated.into(), Some(request)));
@@ -173,7 +187,7 @@ impl Shared {
             Err(_) => Err((HttpError::HttpResponseTimeout.into(), None)),
             Ok(Err(mut error)) => {
                 let unsent = error.take_message();
-                Err((of_exchange(error.into_error()), unsent))
+                Err((from_hyper_error(error.into_error()), unsent))
             }
             Ok(Ok(response)) => Ok(response.map(|body| {
                 connection.permit = permit.take();
@@ -190,8 +204,9 @@ impl Shared {
     }
 }
 
-/// The request as it is sent to its own host: the path alone, and the host in a header.
-fn in_origin_form(request: Request<HttpBody>) -> Answer<Request<HttpBody>> {
+/// Converts a request to origin form, with only the path in the URI and the host in the `Host` header. Also
+/// limits the body's size.
+fn to_origin_form(request: Request<HttpBody>) -> HttpResult<Request<HttpBody>> {
     let (mut parts, body) = request.into_parts();
     if !parts.headers.contains_key(header::HOST)
         && let Some(authority) = parts.uri.authority()

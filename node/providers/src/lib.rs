@@ -1,10 +1,10 @@
-//! What workloads may use of the world outside the mesh, carried out: HTTP requests, TCP connections, key-value
-//! stores and containers of objects.
+//! Implements the external resources that workloads may use: HTTP requests, TCP connections, key-value stores
+//! and object containers.
 //!
-//! A manifest grants it by name ([`Uses`]). Names alone are not believed: every address is checked again
-//! after a name was resolved ([`Policy`]), and the address that was checked is the one that is connected
-//! to. So nothing in a manifest leads to this machine or to a metadata service unless the node's operator
-//! allows it, and no name alone leads into a private network.
+//! A manifest grants access by name ([`Uses`]). Names alone are not trusted: after a name is resolved, each
+//! address is checked against the [`Policy`], and only a checked address is connected to. A manifest
+//! therefore cannot reach this machine or a metadata service unless the node's operator allows it, and a host
+//! name alone cannot reach a private network.
 //!
 //! ```
 //! use orbweave_model::uses::Uses;
@@ -14,7 +14,7 @@
 //! let node = NodeProviders::new(Options::default());
 //! let mut uses = Uses::default();
 //! uses.http = vec!["api.example.com".parse().unwrap()];
-//! // For `HostBindings::providers`. A later grant holds for what runs already.
+//! // For `HostBindings::providers`. A later grant also applies to running instances.
 //! let providers = node.grant("shop", &uses);
 //! assert!(providers.http.is_some());
 //! # }
@@ -22,7 +22,6 @@
 
 mod blobs;
 mod connect;
-mod entered;
 mod grant;
 mod health;
 mod http;
@@ -31,6 +30,7 @@ mod mesh_stores;
 mod network;
 mod policy;
 mod resolve;
+mod runtime_context;
 mod secrets;
 mod share;
 mod stores;
@@ -53,67 +53,70 @@ pub use swap::Peers;
 #[doc(no_inline)]
 pub use orbweave_model::uses::Uses;
 
-/// Bounds that no configuration raises.
+/// Hard limits, which no configuration can raise.
 pub mod limit {
     use std::time::Duration;
 
-    /// Names that are looked up at once: each takes a thread until the system's resolver gives up.
+    /// Maximum number of concurrent DNS lookups on a node. Each blocks a thread until the system resolver
+    /// returns.
     pub const LOOKUPS_MAX: usize = 16;
-    /// Names that one workload looks up at once.
+    /// Maximum number of concurrent DNS lookups per workload.
     pub const LOOKUPS_EACH_MAX: usize = 2;
-    /// Connections of all workloads of a node, idle ones and guests' own sockets too. Each takes an open file,
-    /// of which a process usually has 1,024.
+    /// Maximum number of connections of all workloads on a node, including idle ones and guests' own sockets.
+    /// Each uses a file descriptor, of which a process usually has 1,024.
     pub const CONNECTIONS_MAX: usize = 512;
-    /// The same of one workload.
+    /// Maximum number of connections per workload.
     pub const CONNECTIONS_EACH_MAX: usize = 64;
-    /// An idle connection is closed after this.
+    /// Time after which an idle HTTP connection is closed.
     pub const HTTP_IDLE: Duration = Duration::from_secs(60);
-    /// An idle connection that is not ready after this is not used again.
+    /// Maximum wait for an idle HTTP connection to become ready for reuse. After that it is discarded.
     pub const HTTP_REUSE: Duration = Duration::from_secs(1);
-    /// The body of a request or a response. It streams: this bounds what one exchange may move.
+    /// Maximum size of an HTTP request or response body. Bodies are streamed, so this limits the data
+    /// transferred, not memory.
     pub const HTTP_BODY_BYTES_MAX: u64 = 1 << 30;
-    /// The head of a response.
+    /// Maximum size of an HTTP response's status line and headers.
     pub const HTTP_HEAD_BYTES_MAX: usize = 64 * 1024;
-    /// Addresses that a workload may have looked up and not forgotten.
+    /// Maximum number of resolved addresses remembered per workload.
     pub const ADDRESSES_MAX: usize = 1_024;
-    /// A key.
+    /// Maximum length of a store key.
     pub const KEY_BYTES_MAX: usize = 1_024;
-    /// The values that one answer of a store holds, together.
+    /// Maximum total size of the values in one response from a store.
     pub const ANSWER_BYTES_MAX: usize = 16 << 20;
-    /// Keys and values of one workload in the node's memory, in all its stores.
+    /// Maximum total size of the keys and values in all in-memory stores of one workload.
     pub const MEMORY_BYTES_MAX: usize = 16 << 20;
-    /// The same of all workloads together.
+    /// Maximum total size of the in-memory stores of all workloads.
     pub const MEMORY_BYTES_ALL_MAX: usize = 256 << 20;
-    /// Keys that one answer lists.
+    /// Maximum number of keys in one page of a listing.
     pub const KEYS_LISTED_MAX: usize = 1_000;
-    /// Threads that wait for the disk of one folder, of all workloads.
+    /// Maximum number of threads that do blocking IO on one directory, across all workloads.
     pub const FOLDER_THREADS_MAX: usize = 16;
-    /// What is read or written of a file at once.
+    /// Size of each file read or write.
     pub const FILE_CHUNK_BYTES: usize = 256 * 1024;
-    /// Files that are listed at once.
+    /// Number of files that a directory walk returns per step.
     pub const FILES_LISTED_AT_ONCE: usize = 1_000;
-    /// Folders that a list of files has still to look into.
+    /// Maximum number of subdirectories that a directory walk has yet to visit.
     pub const FOLDERS_LISTED_MAX: usize = 100_000;
-    /// The part of an object that is in memory while it is sent to a bucket. Servers want at least 5 MiB.
+    /// Size of each part of a multipart upload, which is buffered in memory. S3 servers require at least
+    /// 5 MiB.
     pub const PART_BYTES: usize = 8 << 20;
-    /// Such parts of all workloads.
+    /// Maximum number of upload parts buffered in memory across all workloads.
     pub const PARTS_MAX: usize = 32;
-    /// Such parts of one workload.
+    /// Maximum number of upload parts buffered in memory per workload.
     pub const PARTS_EACH_MAX: usize = 8;
-    /// What is asked of a bucket by one request.
+    /// Maximum number of bytes requested from a bucket in one range request.
     pub const BUCKET_RANGE_BYTES: u64 = 64 << 20;
-    /// What a request to a bucket may wait, for callers who have as much time.
+    /// Timeout for a bucket's response, unless the caller's deadline is earlier.
     pub const BUCKET_ANSWER: Duration = Duration::from_secs(60);
-    /// What a guest is told of a server's error.
+    /// Maximum length of a bucket server's error message that is passed to a guest.
     pub const BUCKET_ERROR_CHARS_MAX: usize = 300;
-    /// Requests to a bucket that are repeated because the server was busy or a connection broke.
+    /// Maximum number of retries of a bucket request after a busy server or a broken connection.
     pub const BUCKET_RETRIES_MAX: usize = 2;
-    /// What connecting to a store may take, for callers who have as much time.
+    /// Timeout for connecting to a store, unless the caller's deadline is earlier.
     pub const STORE_CONNECT: Duration = Duration::from_secs(5);
-    /// A store that could not be reached is not tried again for this long.
+    /// Delay before reconnecting to a store that was unreachable.
     pub const STORE_REST: Duration = Duration::from_secs(1);
-    /// The file of a secret.
+    /// Maximum size of a secret's file.
     pub const SECRET_BYTES_MAX: u64 = 4 * 1024;
-    /// The node's log is told at most once in this time why a workload was refused something.
+    /// Minimum interval between log messages that explain why a workload was denied access.
     pub const TOLD_AGAIN: Duration = Duration::from_secs(1);
 }

@@ -1,9 +1,12 @@
-//! Logins for stores and buckets: secrets of the mesh, or private files in the node's state directory. A file names
-//! its servers and its workloads, because the node's owner wrote it and any manifest may refer to it.
+//! Reads the credentials for stores and buckets, from mesh secrets or from private files in the node's state
+//! directory.
+//!
+//! A login file lists the servers and workloads that it is valid for, because it belongs to the node's owner
+//! and any manifest can refer to it.
 
-use crate::connect::Exit;
+use crate::connect::Egress;
 use crate::limit;
-use orbweave_model::provider_url::servers_of;
+use orbweave_model::provider_url::parse_servers;
 use orbweave_model::uses::is_plain_name;
 use orbweave_model::{Scheme, Server};
 use percent_encoding::percent_decode_str;
@@ -14,8 +17,8 @@ use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use tokio::task::spawn_blocking;
 
-/// The directory of the node's login files, and the name of a file or of a secret.
-pub(crate) type Secret = (PathBuf, String);
+/// A reference to credentials: the directory of the node's login files, and the name of a file or secret.
+pub(crate) type SecretRef = (PathBuf, String);
 
 #[derive(Clone, Default, PartialEq, Eq)]
 pub(crate) struct Login {
@@ -23,20 +26,21 @@ pub(crate) struct Login {
     pub password: String,
     /// Credentials in a provider's own format, such as a `.creds` file.
     pub text: String,
-    /// The user and the password come from a URL, so they may be percent-encoded.
+    /// Whether the user and password come from a URL, and so may be percent-encoded.
     is_from_url: bool,
 }
 
 impl Login {
-    /// The users and passwords to try. A URL's are decoded first, and then taken literally.
-    pub fn passwords(&self) -> Vec<(Option<String>, String)> {
+    /// Returns the user and password pairs to try. Credentials from a URL are tried percent-decoded first,
+    /// then literally.
+    pub fn candidates(&self) -> Vec<(Option<String>, String)> {
         let decode = |text: &str| percent_decode_str(text).decode_utf8().map_or(text.to_owned(), Into::into);
         let literal = (self.user.clone(), self.password.clone());
         let decoded = (self.user.as_deref().map(decode), decode(&self.password));
         if self.is_from_url && decoded != literal { vec![decoded, literal] } else { vec![literal] }
     }
 
-    fn of_password(login: &str) -> Self {
+    fn from_user_password(login: &str) -> Self {
         let (user, password) = login.split_once(':').unwrap_or(("", login));
         Self {
             user: (!user.is_empty()).then(|| user.to_owned()),
@@ -49,7 +53,7 @@ impl Login {
 /// Why a login file cannot be used. The text contains nothing from the file.
 #[derive(Debug, thiserror::Error)]
 enum LoginFileError {
-    #[error("{name:?} is no name of a secret")]
+    #[error("{name:?} is not a valid secret name")]
     InvalidName { name: String },
     #[error("the secret {} cannot be used: {why}", .path.display())]
     Unusable { path: PathBuf, why: FileProblem },
@@ -62,111 +66,122 @@ enum FileProblem {
     Open { error: io::Error, format: String },
     #[error(transparent)]
     Metadata(io::Error),
-    #[error("it is no file")]
+    #[error("it is not a regular file")]
     NotAFile,
-    #[error("others may read it: chmod 600")]
+    #[error("other users can access it: chmod 600")]
     NotPrivate,
     #[error("it has more than {} bytes", limit::SECRET_BYTES_MAX)]
     TooLarge,
-    #[error("it is no text in UTF-8")]
+    #[error("it is not valid UTF-8")]
     NotUtf8,
     #[error("{format}")]
     Malformed { format: String },
-    #[error("it is for nobody: write `for: NAME`, or `for: *` for all workloads, into its second line")]
+    #[error("it lists no workloads: write `for: NAME`, or `for: *` for all workloads, on its second line")]
     NoWorkloads,
     #[error("its second line does not name this workload")]
     OtherWorkload,
-    #[error("it is for another server than the manifest names")]
+    #[error("it is for another server than the one in the manifest")]
     OtherServer,
 }
 
-/// The format of a file, for errors.
-fn shape(servers: &[Server]) -> String {
+/// Describes the format of a login file, for error messages.
+fn format_help(servers: &[Server]) -> String {
     let login = match servers.first().map(|server| server.scheme) {
         Some(Scheme::Redis | Scheme::Rediss) => "redis://USER:PASSWORD@HOST:PORT",
         Some(Scheme::Nats | Scheme::NatsTls) => "nats://USER:PASSWORD@HOST:PORT",
         _ => "https://KEY:SECRET@HOST",
     };
     format!(
-        "write `{login}` into its first line, and `for:` with the names of workloads into its second, with mode 0600"
+        "write `{login}` on its first line and `for:` with the workload names on its second line, and set \
+         mode 0600"
     )
 }
 
-/// A workload's login for these servers, from the file of that name or else from the secret. The error is for the
-/// guest. Problems with a file appear only in the node's log.
-pub(crate) async fn read((folder, name): &Secret, servers: &[Server], exit: &Exit) -> Result<Login, String> {
-    if let Some(secrets) = exit.secrets()
-        && tokio::fs::symlink_metadata(folder.join(name)).await.is_err()
+/// Reads a workload's credentials for `servers` from the named login file or, if there is no such file, from
+/// the mesh secret.
+///
+/// The error is shown to the guest. Details of problems with a file appear only in the node's log.
+pub(crate) async fn read(
+    (dir, name): &SecretRef,
+    servers: &[Server],
+    egress: &Egress,
+) -> Result<Login, String> {
+    if let Some(secrets) = egress.secrets()
+        && tokio::fs::symlink_metadata(dir.join(name)).await.is_err()
     {
         let value = secrets.wait(name).await?;
-        return of_value(&value, servers).ok_or_else(|| format!("the secret {name} is for another server"));
+        return parse_secret_value(&value, servers)
+            .ok_or_else(|| format!("the secret {name} is for another server"));
     }
     let refused = format!("the secret {name} cannot be used on this node");
-    let (folder, name, servers) = (folder.clone(), name.clone(), servers.to_vec());
-    let workload = exit.workload.clone();
-    let read = spawn_blocking(move || read_file(&folder, &name, &servers, &workload));
-    read.await.map_err(|e| e.to_string())?.map_err(|why| {
-        exit.tell(&why.to_string());
+    let (dir, name, servers) = (dir.clone(), name.clone(), servers.to_vec());
+    let workload = egress.workload.clone();
+    let read = spawn_blocking(move || read_file(&dir, &name, &servers, &workload));
+    read.await.map_err(|e| e.to_string())?.map_err(|reason| {
+        egress.log_warning(&reason.to_string());
         refused
     })
 }
 
-/// An error is for the node's log, and contains nothing from the file.
-fn read_file(folder: &Path, name: &str, servers: &[Server], workload: &str) -> Result<Login, LoginFileError> {
-    // The name comes from a record, whose author may have written anything.
+/// Reads and validates a login file. The error is for the node's log, and contains nothing from the file.
+fn read_file(dir: &Path, name: &str, servers: &[Server], workload: &str) -> Result<Login, LoginFileError> {
+    // The name comes from a record, so it is untrusted.
     if !is_plain_name(name) {
         return Err(LoginFileError::InvalidName { name: name.to_owned() });
     }
-    let path = folder.join(name);
-    let wrong = |why| LoginFileError::Unusable { path: path.clone(), why };
-    // A pipe would block, and a link leads elsewhere.
+    let path = dir.join(name);
+    let unusable = |reason| LoginFileError::Unusable { path: path.clone(), why: reason };
+    // Do not block on a FIFO or follow a symbolic link.
     let flags = i32::try_from((OFlags::NOFOLLOW | OFlags::NONBLOCK).bits()).unwrap_or_default();
     let opened = OpenOptions::new().read(true).custom_flags(flags).open(&path);
-    let file = opened.map_err(|error| wrong(FileProblem::Open { error, format: shape(servers) }))?;
-    let about = file.metadata().map_err(|e| wrong(FileProblem::Metadata(e)))?;
-    if !about.is_file() {
-        return Err(wrong(FileProblem::NotAFile));
+    let file = opened.map_err(|error| unusable(FileProblem::Open { error, format: format_help(servers) }))?;
+    let metadata = file.metadata().map_err(|e| unusable(FileProblem::Metadata(e)))?;
+    if !metadata.is_file() {
+        return Err(unusable(FileProblem::NotAFile));
     }
-    if about.mode() & 0o077 != 0 {
-        return Err(wrong(FileProblem::NotPrivate));
+    if metadata.mode() & 0o077 != 0 {
+        return Err(unusable(FileProblem::NotPrivate));
     }
-    if about.len() > limit::SECRET_BYTES_MAX {
-        return Err(wrong(FileProblem::TooLarge));
+    if metadata.len() > limit::SECRET_BYTES_MAX {
+        return Err(unusable(FileProblem::TooLarge));
     }
     let mut text = String::new();
-    file.take(limit::SECRET_BYTES_MAX).read_to_string(&mut text).map_err(|_| wrong(FileProblem::NotUtf8))?;
+    file.take(limit::SECRET_BYTES_MAX)
+        .read_to_string(&mut text)
+        .map_err(|_| unusable(FileProblem::NotUtf8))?;
     // Editors on Windows add a byte order mark.
     let mut lines = text.trim_start_matches('\u{feff}').lines();
     let (login, allowed) = lines
         .next()
-        .and_then(of_url)
-        .ok_or_else(|| wrong(FileProblem::Malformed { format: shape(servers) }))?;
+        .and_then(parse_login_url)
+        .ok_or_else(|| unusable(FileProblem::Malformed { format: format_help(servers) }))?;
     let names = lines.next().and_then(|line| line.strip_prefix("for:"));
-    let names = names.ok_or_else(|| wrong(FileProblem::NoWorkloads))?;
+    let names = names.ok_or_else(|| unusable(FileProblem::NoWorkloads))?;
     if !names.split_whitespace().any(|name| name == "*" || name == workload) {
-        return Err(wrong(FileProblem::OtherWorkload));
+        return Err(unusable(FileProblem::OtherWorkload));
     }
     if !servers.iter().all(|server| allowed.contains(server)) {
-        return Err(wrong(FileProblem::OtherServer));
+        return Err(unusable(FileProblem::OtherServer));
     }
     Ok(Login { text: lines.collect::<Vec<_>>().join("\n"), ..login })
 }
 
-/// `PASSWORD`, `USER:PASSWORD`, a provider's own format, or a URL, which restricts it to the URL's servers.
-fn of_value(value: &str, servers: &[Server]) -> Option<Login> {
+/// Parses a secret's value: `PASSWORD`, `USER:PASSWORD`, a provider's own format, or a URL. Returns `None`
+/// for a URL that does not list all of `servers`.
+fn parse_secret_value(value: &str, servers: &[Server]) -> Option<Login> {
     let (first, rest) = value.split_once('\n').unwrap_or((value, ""));
-    let Some((login, allowed)) = of_url(first) else {
-        return Some(Login { text: value.to_owned(), ..Login::of_password(value) });
+    let Some((login, allowed)) = parse_login_url(first) else {
+        return Some(Login { text: value.to_owned(), ..Login::from_user_password(value) });
     };
     servers.iter().all(|server| allowed.contains(server)).then(|| Login { text: rest.to_owned(), ..login })
 }
 
-/// `SCHEME://USER:PASSWORD@HOST:PORT,HOST:PORT`. The password may contain any character.
-fn of_url(line: &str) -> Option<(Login, Vec<Server>)> {
+/// Parses `SCHEME://USER:PASSWORD@HOST:PORT,HOST:PORT`. The password may contain any character.
+fn parse_login_url(line: &str) -> Option<(Login, Vec<Server>)> {
     let (scheme, rest) = line.trim_end().split_once("://")?;
     let (login, hosts) = rest.rsplit_once('@').unwrap_or(("", rest));
-    let servers = servers_of(&format!("{scheme}://{}", hosts.split('/').next()?))?;
-    Some((Login { is_from_url: true, ..Login::of_password(login) }, servers))
+    let servers = parse_servers(&format!("{scheme}://{}", hosts.split('/').next()?))?;
+    Some((Login { is_from_url: true, ..Login::from_user_password(login) }, servers))
 }
 
 #[cfg(test)]
@@ -175,28 +190,33 @@ mod tests {
     use std::os::unix::fs::{PermissionsExt, symlink};
 
     const URL: &str = "redis://cache.internal:6379";
-    const MINE: &str = "redis://me:battery:st@ple@cache.internal\nfor: cart shop\n";
+    const LOGIN_FILE: &str = "redis://me:battery:st@ple@cache.internal\nfor: cart shop\n";
 
     fn write(path: &Path, text: &str, mode: u32) {
         std::fs::write(path, text).unwrap();
         std::fs::set_permissions(path, std::fs::Permissions::from_mode(mode)).unwrap();
     }
 
-    fn asked(folder: &Path, name: &str, url: &str, who: &str) -> Result<(Option<String>, String), String> {
-        read_file(folder, name, &servers_of(url).unwrap(), who)
+    fn read_credentials(
+        dir: &Path,
+        name: &str,
+        url: &str,
+        workload: &str,
+    ) -> Result<(Option<String>, String), String> {
+        read_file(dir, name, &parse_servers(url).unwrap(), workload)
             .map(|login| (login.user, login.password))
             .map_err(|e| e.to_string())
     }
 
     #[test]
-    fn a_login_is_for_one_server_and_for_who_is_named() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("login");
-        let ask = |url: &str, who: &str| asked(folder.path(), "login", url, who);
-        write(&path, MINE, 0o600);
-        assert_eq!(ask(URL, "shop"), Ok((Some("me".into()), "battery:st@ple".into())));
-        assert!(ask("redis://Cache.internal/3", "cart").is_ok());
-        for (url, who, why) in [
+    fn login_file_is_valid_only_for_its_server_and_listed_workloads() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("login");
+        let read_for = |url: &str, workload: &str| read_credentials(dir.path(), "login", url, workload);
+        write(&path, LOGIN_FILE, 0o600);
+        assert_eq!(read_for(URL, "shop"), Ok((Some("me".into()), "battery:st@ple".into())));
+        assert!(read_for("redis://Cache.internal/3", "cart").is_ok());
+        for (url, workload, reason) in [
             (URL, "stranger", "does not name this workload"),
             (URL, "sho", "does not name this workload"),
             (URL, "job/shop", "does not name this workload"),
@@ -205,53 +225,65 @@ mod tests {
             ("redis://cache.internal:6380", "shop", "another server"),
             ("rediss://cache.internal:6379", "shop", "another server"),
         ] {
-            let error = ask(url, who).unwrap_err();
-            assert!(error.contains(why) && !error.contains("battery"), "{url} {who}: {error}");
+            let error = read_for(url, workload).unwrap_err();
+            assert!(error.contains(reason) && !error.contains("battery"), "{url} {workload}: {error}");
         }
-        write(&path, &format!("\u{feff}{}", MINE.replace('\n', "\r\n")), 0o600);
-        assert_eq!(ask(URL, "shop"), Ok((Some("me".into()), "battery:st@ple".into())), "saved on Windows");
+        write(&path, &format!("\u{feff}{}", LOGIN_FILE.replace('\n', "\r\n")), 0o600);
+        assert_eq!(
+            read_for(URL, "shop"),
+            Ok((Some("me".into()), "battery:st@ple".into())),
+            "saved on Windows"
+        );
         write(&path, "redis://:battery@cache.internal\nfor: *\n", 0o600);
-        assert_eq!(ask(URL, "anybody"), Ok((None, "battery".into())));
-        for (text, mode, why) in [
-            ("redis://:battery@cache.internal\n", 0o600, "it is for nobody"),
-            ("redis://:battery@cache.internal\ncart shop", 0o600, "it is for nobody"),
-            ("battery", 0o600, "into its first line"),
-            ("", 0o600, "into its first line"),
-            (MINE, 0o640, "chmod 600"),
+        assert_eq!(read_for(URL, "anybody"), Ok((None, "battery".into())));
+        for (text, mode, reason) in [
+            ("redis://:battery@cache.internal\n", 0o600, "it lists no workloads"),
+            ("redis://:battery@cache.internal\ncart shop", 0o600, "it lists no workloads"),
+            ("battery", 0o600, "on its first line"),
+            ("", 0o600, "on its first line"),
+            (LOGIN_FILE, 0o640, "chmod 600"),
         ] {
             write(&path, text, mode);
-            let error = ask(URL, "shop").unwrap_err();
-            assert!(error.contains(why) && !error.contains("battery"), "{error}");
+            let error = read_for(URL, "shop").unwrap_err();
+            assert!(error.contains(reason) && !error.contains("battery"), "{error}");
         }
     }
 
     #[test]
-    fn a_secret_is_a_password_with_or_without_user_and_server() {
-        let of = |value| of_value(value, &servers_of(URL).unwrap()).map(|login| (login.user, login.password));
-        assert_eq!(of("battery"), Some((None, "battery".into())));
-        assert_eq!(of(":bat:tery"), Some((None, "bat:tery".into())));
-        assert_eq!(of("me:battery:st@ple"), Some((Some("me".into()), "battery:st@ple".into())));
-        assert_eq!(of(MINE), of("me:battery:st@ple"));
-        assert_eq!(of("redis://:battery@their.host"), None);
+    fn secret_is_a_password_with_optional_user_and_server() {
+        let parse = |value| {
+            parse_secret_value(value, &parse_servers(URL).unwrap()).map(|login| (login.user, login.password))
+        };
+        assert_eq!(parse("battery"), Some((None, "battery".into())));
+        assert_eq!(parse(":bat:tery"), Some((None, "bat:tery".into())));
+        assert_eq!(parse("me:battery:st@ple"), Some((Some("me".into()), "battery:st@ple".into())));
+        assert_eq!(parse(LOGIN_FILE), parse("me:battery:st@ple"));
+        assert_eq!(parse("redis://:battery@their.host"), None);
     }
 
     #[test]
-    fn no_name_leads_out_of_the_folder_or_to_what_is_no_file() {
+    fn login_name_must_refer_to_a_regular_file_in_the_directory() {
         let dir = tempfile::tempdir().unwrap();
-        let folder = dir.path().join("secrets");
-        std::fs::create_dir(&folder).unwrap();
+        let secrets_dir = dir.path().join("secrets");
+        std::fs::create_dir(&secrets_dir).unwrap();
         let outside = dir.path().join("other");
-        write(&outside, MINE, 0o600);
+        write(&outside, LOGIN_FILE, 0o600);
         for name in ["../other", outside.to_str().unwrap(), "", ".", ".."] {
-            let error = asked(&folder, name, URL, "shop").unwrap_err();
-            assert!(error.contains("is no name of a secret"), "{name}: {error}");
+            let error = read_credentials(&secrets_dir, name, URL, "shop").unwrap_err();
+            assert!(error.contains("is not a valid secret name"), "{name}: {error}");
         }
-        symlink(&outside, folder.join("link")).unwrap();
-        assert!(asked(&folder, "link", URL, "shop").is_err());
-        std::fs::create_dir(folder.join("folder")).unwrap();
-        assert!(asked(&folder, "folder", URL, "shop").unwrap_err().contains("no file"));
-        let pipe = std::process::Command::new("mkfifo").args(["-m", "600"]).arg(folder.join("pipe")).status();
+        symlink(&outside, secrets_dir.join("link")).unwrap();
+        assert!(read_credentials(&secrets_dir, "link", URL, "shop").is_err());
+        std::fs::create_dir(secrets_dir.join("folder")).unwrap();
+        assert!(
+            read_credentials(&secrets_dir, "folder", URL, "shop").unwrap_err().contains("not a regular file")
+        );
+        let pipe =
+            std::process::Command::new("mkfifo").args(["-m", "600"]).arg(secrets_dir.join("pipe")).status();
         assert!(pipe.unwrap().success());
-        assert!(asked(&folder, "pipe", URL, "shop").unwrap_err().contains("no file"), "and it does not wait");
+        assert!(
+            read_credentials(&secrets_dir, "pipe", URL, "shop").unwrap_err().contains("not a regular file"),
+            "a FIFO is rejected without blocking"
+        );
     }
 }

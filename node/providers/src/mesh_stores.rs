@@ -3,11 +3,12 @@
 use orbweave_wasm::{Container, Store};
 use std::sync::Arc;
 
-/// The stores and containers that nodes of the mesh keep, and the replicas of a workload share.
+/// Opens `mesh` stores and containers, which are stored on the mesh's nodes and shared by a workload's
+/// replicas.
 pub trait MeshStores: Send + Sync {
-    /// A workload's store of this name.
+    /// Opens the named key-value store of a workload.
     fn open(&self, workload: &str, store: &str) -> Option<Arc<dyn Store>>;
 
-    /// A workload's container of objects of this name.
+    /// Opens the named object container of a workload.
     fn container(&self, workload: &str, container: &str) -> Option<Arc<dyn Container>>;
 }

@@ -1,7 +1,7 @@
-//! TCP connections of one workload: to the hosts that its manifest names, at the addresses at which they
-//! were found.
+//! Controls one workload's TCP connections. It may connect only to the hosts that its manifest lists, at the
+//! addresses that they resolved to.
 
-use crate::connect::{Asked, Exit, Refusal};
+use crate::connect::{ConnectError, ConnectRequest, Egress};
 use crate::limit;
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -18,49 +18,49 @@ use tokio::task::JoinSet;
 pub(crate) struct Tcp(Arc<Shared>);
 
 struct Shared {
-    named: Vec<Destination>,
-    exit: Arc<Exit>,
-    /// What was looked up, the oldest first.
-    found: Mutex<VecDeque<SocketAddr>>,
+    destinations: Vec<Destination>,
+    egress: Arc<Egress>,
+    /// The permitted addresses that the workload has resolved, oldest first.
+    resolved: Mutex<VecDeque<SocketAddr>>,
     runtime: Handle,
 }
 
 impl Tcp {
-    /// Connects to these destinations alone. Within a tokio runtime.
-    pub fn new(named: Vec<Destination>, exit: &Arc<Exit>) -> Self {
-        let (exit, found) = (Arc::clone(exit), Mutex::default());
-        Self(Arc::new(Shared { named, exit, found, runtime: Handle::current() }))
+    /// Creates a filter that allows only `destinations`. Must be called within a tokio runtime.
+    pub fn new(destinations: Vec<Destination>, egress: &Arc<Egress>) -> Self {
+        let (egress, resolved) = (Arc::clone(egress), Mutex::default());
+        Self(Arc::new(Shared { destinations, egress, resolved, runtime: Handle::current() }))
     }
 
     pub fn look_up(
         &self,
         host: String,
-        within: Duration,
+        time_limit: Duration,
     ) -> BoxFuture<'static, Result<Vec<IpAddr>, LookupError>> {
         let shared = Arc::clone(&self.0);
-        // It ends with whoever waits for it.
+        // Dropping the returned future drops the `JoinSet`, which aborts the lookup.
         let mut tasks = JoinSet::new();
-        tasks.spawn_on(async move { shared.look_up(&host, within).await }, &self.0.runtime);
+        tasks.spawn_on(async move { shared.look_up(&host, time_limit).await }, &self.0.runtime);
         async move { tasks.join_next().await.and_then(Result::ok).unwrap_or(Err(LookupError::Unavailable)) }
             .boxed()
     }
 
     pub fn may_connect(&self, address: SocketAddr) -> bool {
-        let Shared { named, exit, .. } = &*self.0;
-        // Without a port a destination means no port here.
+        let Shared { destinations, egress, .. } = &*self.0;
+        // The default port is 0, so a destination without a port matches nothing.
         let (ip, port) = (address.ip(), address.port());
-        let is_named = named.iter().any(|destination| destination.is_address(ip, port, 0));
+        let is_named = destinations.iter().any(|destination| destination.is_address(ip, port, 0));
         port != 0
-            && ((is_named && exit.may_reach(ip, true))
-                || self.0.found().contains(&SocketAddr::new(ip.to_canonical(), port)))
+            && ((is_named && egress.may_reach(ip, true))
+                || self.0.resolved().contains(&SocketAddr::new(ip.to_canonical(), port)))
     }
 }
 
 impl Shared {
-    /// Of each port that is named with the host, the addresses are remembered.
-    async fn look_up(&self, host: &str, within: Duration) -> Result<Vec<IpAddr>, LookupError> {
+    /// Resolves `host`, and remembers its permitted addresses for each port that the manifest lists with it.
+    async fn look_up(&self, host: &str, time_limit: Duration) -> Result<Vec<IpAddr>, LookupError> {
         let ports: Vec<u16> = self
-            .named
+            .destinations
             .iter()
             .filter(|destination| destination.is_named(host))
             .filter_map(Destination::port)
@@ -68,34 +68,40 @@ impl Shared {
         if ports.is_empty() {
             return Err(LookupError::Denied);
         }
-        let all = self.exit.found(host, within).await.map_err(|refusal| match refusal {
-            Refusal::LookupTimeout(_) => LookupError::Unavailable,
+        let all = self.egress.resolve(host, time_limit).await.map_err(|error| match error {
+            ConnectError::LookupTimeout(_) => LookupError::Unavailable,
             _ => LookupError::Unknown,
         })?;
-        let mut reached = Vec::new();
+        let mut permitted = Vec::new();
         for port in ports {
-            let asked = Asked { host, port, usual: 0, named: &self.named, field: "tcp" };
-            for address in self.exit.allowed(asked, all.clone()).unwrap_or_default() {
+            let request = ConnectRequest {
+                host,
+                port,
+                default_port: 0,
+                destinations: &self.destinations,
+                field: "tcp",
+            };
+            for address in self.egress.filter_allowed(request, all.clone()).unwrap_or_default() {
                 self.remember(SocketAddr::new(address.to_canonical(), port));
-                if !reached.contains(&address) {
-                    reached.push(address);
+                if !permitted.contains(&address) {
+                    permitted.push(address);
                 }
             }
         }
-        // It has addresses, and none that this workload may know.
-        if reached.is_empty() { Err(LookupError::Denied) } else { Ok(reached) }
+        // The host resolves, but this workload may not reach any of its addresses.
+        if permitted.is_empty() { Err(LookupError::Denied) } else { Ok(permitted) }
     }
 
     fn remember(&self, address: SocketAddr) {
-        let mut found = self.found();
-        found.retain(|other| *other != address);
-        if found.len() >= limit::ADDRESSES_MAX {
-            found.pop_front();
+        let mut resolved = self.resolved();
+        resolved.retain(|other| *other != address);
+        if resolved.len() >= limit::ADDRESSES_MAX {
+            resolved.pop_front();
         }
-        found.push_back(address);
+        resolved.push_back(address);
     }
 
-    fn found(&self) -> MutexGuard<'_, VecDeque<SocketAddr>> {
-        self.found.lock().unwrap_or_else(PoisonError::into_inner)
+    fn resolved(&self) -> MutexGuard<'_, VecDeque<SocketAddr>> {
+        self.resolved.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -1,67 +1,69 @@
-//! Which addresses workloads may reach, whatever their manifests say.
+//! The node's network policy, which restricts the addresses that workloads may reach regardless of their
+//! manifests.
 
 use orbweave_model::IpRange;
 use rustix::io::Errno;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
 
-/// The ranges beyond the public internet that a node's operator allows; by default none.
+/// The non-public address ranges that a node's operator allows workloads to reach. Empty by default.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Policy {
-    /// The ranges.
+    /// The allowed address ranges.
     pub allowed: Vec<IpRange>,
 }
 
-/// Metadata services of clouds that have an address of a private network (Alibaba's and Amazon's).
-const METADATA: [IpAddr; 2] = [
+/// Cloud metadata services that have private network addresses (Alibaba's and Amazon's).
+const METADATA_ADDRESSES: [IpAddr; 2] = [
     IpAddr::V4(Ipv4Addr::new(100, 100, 100, 200)),
     IpAddr::V6(Ipv6Addr::new(0xfd00, 0xec2, 0, 0, 0, 0, 0, 0x254)),
 ];
 
 impl Policy {
-    /// Whether a name may lead here.
+    /// Returns whether workloads may reach `address` through a host name.
     pub fn allows(&self, address: IpAddr) -> bool {
-        self.opens(address) || (is_public(address) && !is_own(address))
+        self.is_in_allowed_range(address) || (is_public(address) && !is_local(address))
     }
 
-    /// Whether this may be reached where a manifest names the very address.
+    /// Returns whether a workload may reach `address` if its manifest lists that exact address.
     pub fn allows_named(&self, address: IpAddr) -> bool {
-        self.allows(address) || (is_private(address) && !is_own(address))
+        self.allows(address) || (is_private(address) && !is_local(address))
     }
 
-    fn opens(&self, address: IpAddr) -> bool {
+    fn is_in_allowed_range(&self, address: IpAddr) -> bool {
         self.allowed.iter().any(|range| range.contains(address))
     }
 }
 
-/// Whether this machine has the address. What is sent there never leaves it, and passes no firewall outside. The
-/// system lets a socket begin at addresses of its own alone; nothing is sent by that.
-fn is_own(address: IpAddr) -> bool {
+/// Returns whether `address` belongs to this machine. Traffic to such an address bypasses external firewalls.
+///
+/// The check binds a socket, which succeeds only for local addresses and sends nothing.
+fn is_local(address: IpAddr) -> bool {
     let bound = UdpSocket::bind((address.to_canonical(), 0));
-    // Any other error tells nothing, and is on the safe side.
-    let is_elsewhere = |error: Errno| matches!(error, Errno::ADDRNOTAVAIL | Errno::AFNOSUPPORT);
-    !bound.is_err_and(|error| Errno::from_io_error(&error).is_some_and(is_elsewhere))
+    // Any other error is inconclusive, so treat the address as local to be safe.
+    let is_not_local = |error: Errno| matches!(error, Errno::ADDRNOTAVAIL | Errno::AFNOSUPPORT);
+    !bound.is_err_and(|error| Errno::from_io_error(&error).is_some_and(is_not_local))
 }
 
-/// Whether an address is one of a private network, or of a carrier's.
+/// Returns whether `address` is in a private or carrier-grade NAT range, and is not a metadata service.
 fn is_private(address: IpAddr) -> bool {
     let address = address.to_canonical();
-    !METADATA.contains(&address)
+    !METADATA_ADDRESSES.contains(&address)
         && match address {
             IpAddr::V4(v4) => v4.is_private() || matches!(v4.octets(), [100, b, ..] if b & 0xc0 == 64),
             IpAddr::V6(v6) => v6.is_unique_local(),
         }
 }
 
-/// Whether an address is one of the public internet: neither this machine nor its neighbours, and no
-/// notation that hides one of these.
+/// Returns whether `address` is on the public internet. An IPv6 address that embeds an IPv4 address is
+/// checked as that IPv4 address.
 fn is_public(address: IpAddr) -> bool {
     match address {
         IpAddr::V4(v4) => is_public_v4(v4),
-        IpAddr::V6(v6) => embedded(v6).map_or_else(|| is_public_v6(v6), is_public_v4),
+        IpAddr::V6(v6) => embedded_ipv4(v6).map_or_else(|| is_public_v6(v6), is_public_v4),
     }
 }
 
-/// By the registry of special addresses (RFC 6890 and what followed).
+/// Returns whether `address` is outside the special-purpose address registry (RFC 6890 and its updates).
 fn is_public_v4(address: Ipv4Addr) -> bool {
     let [a, b, c, _] = address.octets();
     !(address.is_loopback()
@@ -69,7 +71,7 @@ fn is_public_v4(address: Ipv4Addr) -> bool {
         || address.is_link_local()
         || address.is_multicast()
         || address.is_documentation()
-        // "This network", shared addresses of carriers, protocol assignments, benchmarks, reserved.
+        // "This network", carrier-grade NAT, IETF protocol assignments, benchmarking and reserved.
         || a == 0
         || (a == 100 && b & 0xc0 == 64)
         || (a == 192 && b == 0 && c == 0)
@@ -79,21 +81,22 @@ fn is_public_v4(address: Ipv4Addr) -> bool {
 
 fn is_public_v6(address: Ipv6Addr) -> bool {
     let [first, second, ..] = address.segments();
-    // All public ones are global unicast (2000::/3); documentation, benchmarks and Teredo are in there.
+    // Public addresses are global unicast (2000::/3), except for its documentation, benchmarking and Teredo
+    // ranges.
     first & 0xe000 == 0x2000
         && !(first == 0x2001 && (second == 0xdb8 || second < 0x200))
         && !(first == 0x3fff && second < 0x1000)
 }
 
-/// The IPv4 address that an IPv6 address leads to: mapped, compatible, translated (NAT64) or 6to4.
-fn embedded(address: Ipv6Addr) -> Option<Ipv4Addr> {
+/// Returns the IPv4 address embedded in an IPv4-mapped, IPv4-compatible, NAT64 or 6to4 address.
+fn embedded_ipv4(address: Ipv6Addr) -> Option<Ipv4Addr> {
     let segments = address.segments();
-    let of = |high: u16, low: u16| Ipv4Addr::from(u32::from(high) << 16 | u32::from(low));
+    let from_segments = |high: u16, low: u16| Ipv4Addr::from(u32::from(high) << 16 | u32::from(low));
     match segments {
-        [0, 0, 0, 0, 0, 0xffff, high, low] => Some(of(high, low)),
-        [0, 0, 0, 0, 0, 0, high, low] => Some(of(high, low)),
-        [0x64, 0xff9b, 0, 0, 0, 0, high, low] => Some(of(high, low)),
-        [0x2002, high, low, ..] => Some(of(high, low)),
+        [0, 0, 0, 0, 0, 0xffff, high, low] => Some(from_segments(high, low)),
+        [0, 0, 0, 0, 0, 0, high, low] => Some(from_segments(high, low)),
+        [0x64, 0xff9b, 0, 0, 0, 0, high, low] => Some(from_segments(high, low)),
+        [0x2002, high, low, ..] => Some(from_segments(high, low)),
         _ => None,
     }
 }
@@ -103,7 +106,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_public_addresses_are_reached_in_any_notation_unless_a_range_is_allowed() {
+    fn only_public_addresses_and_allowed_ranges_are_permitted_in_any_notation() {
         let none = Policy::default();
         for address in ["93.184.216.34", "2606:2800:220:1::1", "::ffff:93.184.216.34", "64:ff9b::5db8:d822"] {
             assert!(none.allows(address.parse().unwrap()), "{address}");
@@ -146,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn a_manifest_opens_a_private_address_by_naming_it_and_never_this_machine_or_a_metadata_service() {
+    fn manifest_can_allow_private_addresses_but_not_local_or_metadata_ones() {
         let mut policy = Policy::default();
         for private in ["10.0.0.1", "172.16.0.1", "192.168.1.1", "100.64.0.1", "fd00::1", "::ffff:10.0.0.1"] {
             let address = private.parse().unwrap();
@@ -175,8 +178,8 @@ mod tests {
     }
 
     #[test]
-    fn this_machine_is_known_by_its_addresses() {
-        assert!(is_own("127.0.0.1".parse().unwrap()) && is_own("::ffff:127.0.0.1".parse().unwrap()));
-        assert!(!is_own("203.0.113.9".parse().unwrap()));
+    fn local_addresses_are_detected() {
+        assert!(is_local("127.0.0.1".parse().unwrap()) && is_local("::ffff:127.0.0.1".parse().unwrap()));
+        assert!(!is_local("203.0.113.9".parse().unwrap()));
     }
 }

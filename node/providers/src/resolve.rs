@@ -1,4 +1,4 @@
-//! From names to addresses.
+//! DNS resolution.
 
 use crate::limit;
 use futures::FutureExt;
@@ -8,18 +8,20 @@ use std::net::{IpAddr, ToSocketAddrs};
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// Looks names up.
+/// Resolves host names to IP addresses.
 pub trait Resolve: Send + Sync {
-    /// The addresses of a host, the best first. The turn is the workload's own: it is kept for as long as the
-    /// look-up takes anything of the node, even if nobody waits for it any more.
+    /// Returns the addresses of `host`, best first.
+    ///
+    /// `permit` is the workload's lookup permit. Hold it for as long as the lookup uses node resources, even
+    /// if the caller is cancelled.
     fn resolve(
         &self,
         host: String,
-        turn: OwnedSemaphorePermit,
+        permit: OwnedSemaphorePermit,
     ) -> BoxFuture<'static, io::Result<Vec<IpAddr>>>;
 }
 
-/// The resolver of the operating system, with its `hosts` file and search domains.
+/// The operating system's resolver, which uses its `hosts` file and search domains.
 pub struct SystemResolver(Arc<Semaphore>);
 
 impl Default for SystemResolver {
@@ -32,14 +34,15 @@ impl Resolve for SystemResolver {
     fn resolve(
         &self,
         host: String,
-        own: OwnedSemaphorePermit,
+        workload_permit: OwnedSemaphorePermit,
     ) -> BoxFuture<'static, io::Result<Vec<IpAddr>>> {
-        let turns = Arc::clone(&self.0);
+        let permits = Arc::clone(&self.0);
         async move {
-            let turn = turns.acquire_owned().await.map_err(io::Error::other)?;
+            let node_permit = permits.acquire_owned().await.map_err(io::Error::other)?;
             let look_up = move || {
-                // Whoever asked may have gone: the thread is taken until this returns.
-                let _turns = (own, turn);
+                // Hold the permits until the lookup returns, because the thread stays busy even if the caller
+                // is cancelled.
+                let _permits = (workload_permit, node_permit);
                 let found = (host.as_str(), 0).to_socket_addrs()?;
                 Ok(found.map(|address| address.ip()).collect())
             };

@@ -1,22 +1,25 @@
-//! Secrets as guests meet them: values that they read, and placeholders that the host fills in.
+//! Provides secrets to guests, either as values or as placeholders that the host substitutes.
 
 use orbweave_model::uses::SecretUse;
 use orbweave_wasm::Later;
 use std::sync::Arc;
 
-/// A placeholder is a secret's name between these. No name has a tilde, and tokens of RFC 6750 may.
+/// The prefix and suffix that enclose a secret's name in a placeholder. Tildes are invalid in names, but
+/// valid in RFC 6750 tokens.
 pub(crate) const PLACEHOLDER: (&str, &str) = ("~secret~", "~");
 
-/// The secrets that a node has. Whether a workload may use one is judged before.
+/// The secrets available on a node. The caller must first check that the workload may use a secret.
 pub trait Secrets: Send + Sync {
-    /// The value of now.
+    /// Returns the current value of a secret.
     fn get(&self, name: &str) -> Option<Arc<str>>;
-    /// The same, after a short wait if it is on its way. The error says what to do.
+    /// Returns the value of a secret, waiting briefly if it has not yet reached this node. The error includes
+    /// a fix.
     fn wait(&self, name: &str) -> Later<Arc<str>>;
 }
 
-/// What a guest reads of a secret.
-pub(crate) fn read(secrets: &dyn Secrets, name: &str, used: &SecretUse) -> Option<String> {
-    let (value, (begin, end)) = (secrets.get(name)?, PLACEHOLDER);
-    Some(if used.hosts.is_empty() { value.to_string() } else { format!("{begin}{name}{end}") })
+/// Returns the text that a guest sees for a secret: its value, or a placeholder if it is restricted to
+/// certain hosts.
+pub(crate) fn value_for_guest(secrets: &dyn Secrets, name: &str, used: &SecretUse) -> Option<String> {
+    let (value, (prefix, suffix)) = (secrets.get(name)?, PLACEHOLDER);
+    Some(if used.hosts.is_empty() { value.to_string() } else { format!("{prefix}{name}{suffix}") })
 }

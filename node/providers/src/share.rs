@@ -1,91 +1,91 @@
-//! What a node has for all its workloads, and what one of them may take of it.
+//! Limits the connections, lookups and buffers that a node's workloads use, individually and in total.
 
 use crate::limit;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// Who keeps idle connections for later requests.
-pub(crate) trait Idle: Send + Sync {
-    /// Closes the one that was idle for longest; whether there was one.
+/// A holder of idle connections, which can be closed to free their permits.
+pub(crate) trait IdleConnections: Send + Sync {
+    /// Closes the longest-idle connection. Returns whether there was one.
     fn close_one(&self) -> bool;
 }
 
-/// A bounded number of connections. Whoever needs one goes before those that are idle.
-pub(crate) struct Places {
-    count: usize,
-    free: Arc<Semaphore>,
+/// A limit on the number of connections. Idle connections are closed when a new one needs a permit.
+pub(crate) struct ConnectionLimiter {
+    capacity: usize,
+    permits: Arc<Semaphore>,
     waiting: AtomicUsize,
-    idle: Mutex<Vec<Weak<dyn Idle>>>,
+    idle: Mutex<Vec<Weak<dyn IdleConnections>>>,
 }
 
-impl Places {
-    pub fn new(count: usize) -> Self {
+impl ConnectionLimiter {
+    pub fn new(capacity: usize) -> Self {
         Self {
-            count,
-            free: Arc::new(Semaphore::new(count)),
+            capacity,
+            permits: Arc::new(Semaphore::new(capacity)),
             waiting: AtomicUsize::new(0),
             idle: Mutex::default(),
         }
     }
 
-    fn take_now(&self) -> Option<OwnedSemaphorePermit> {
-        Arc::clone(&self.free).try_acquire_owned().ok()
+    fn try_acquire(&self) -> Option<OwnedSemaphorePermit> {
+        Arc::clone(&self.permits).try_acquire_owned().ok()
     }
 
-    async fn take(&self) -> Option<OwnedSemaphorePermit> {
-        if let Some(place) = self.take_now() {
-            return Some(place);
+    async fn acquire(&self) -> Option<OwnedSemaphorePermit> {
+        if let Some(permit) = self.try_acquire() {
+            return Some(permit);
         }
         self.waiting.fetch_add(1, SeqCst);
-        let _waiting = Waiting(self);
+        let _waiting = WaiterGuard(self);
         self.close_idle();
-        Arc::clone(&self.free).acquire_owned().await.ok()
+        Arc::clone(&self.permits).acquire_owned().await.ok()
     }
 
     fn close_idle(&self) {
         self.idle().iter().filter_map(Weak::upgrade).any(|idle| idle.close_one());
     }
 
-    fn is_wanted(&self) -> bool {
+    fn has_waiters(&self) -> bool {
         self.waiting.load(SeqCst) > 0
     }
 
-    fn idle(&self) -> MutexGuard<'_, Vec<Weak<dyn Idle>>> {
+    fn idle(&self) -> MutexGuard<'_, Vec<Weak<dyn IdleConnections>>> {
         let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
         idle.retain(|idle| idle.strong_count() > 0);
         idle
     }
 }
 
-/// Somebody who waits for a place, or gives up.
-struct Waiting<'a>(&'a Places);
+/// A guard that decrements the waiter count when a wait ends or is cancelled.
+struct WaiterGuard<'a>(&'a ConnectionLimiter);
 
-impl Drop for Waiting<'_> {
+impl Drop for WaiterGuard<'_> {
     fn drop(&mut self) {
         self.0.waiting.fetch_sub(1, SeqCst);
     }
 }
 
-/// Leave for one connection, until it is dropped.
-pub(crate) struct Place {
-    _own: OwnedSemaphorePermit,
-    _of_node: OwnedSemaphorePermit,
+/// A permit for one connection, counted against both the workload's and the node's limit until it is dropped.
+pub(crate) struct ConnectionPermit {
+    _workload: OwnedSemaphorePermit,
+    _node: OwnedSemaphorePermit,
 }
 
-/// Connections of a workload that only the first open request of each call may take, so that no call starves the
-/// others.
-const RESERVED: usize = 16;
-/// The bodies that a workload's guests have not read yet, together.
+/// Number of a workload's connections reserved for the first open request of each call, so that no call
+/// starves the others.
+const RESERVED_CONNECTIONS: usize = 16;
+/// Maximum total size of the response bodies buffered for one workload's guests.
 const BUFFERED_BYTES_MAX: usize = 32 << 20;
 
-/// A limit on connections that a request waited for in vain.
+/// The connection limit that caused a request to time out waiting for a permit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum Limit {
+pub(crate) enum ConnectionLimit {
     #[error(
-        "the limit of {} parallel requests beside the first of each call is reached: read or drop earlier responses \
-         before sending more",
-        limit::CONNECTIONS_EACH_MAX - RESERVED
+        "the limit of {} parallel requests, in addition to the first of each call, is reached: read or drop \
+         earlier responses before sending more",
+        limit::CONNECTIONS_EACH_MAX - RESERVED_CONNECTIONS
     )]
     Parallel,
     #[error(
@@ -98,38 +98,40 @@ pub(crate) enum Limit {
     Node(usize),
 }
 
-/// The share of one workload.
-pub(crate) struct Share {
-    own: Places,
-    node: Arc<Places>,
+/// One workload's share of the node's connections, lookups and buffers.
+pub(crate) struct WorkloadShare {
+    workload: ConnectionLimiter,
+    node: Arc<ConnectionLimiter>,
     lookups: Arc<Semaphore>,
     parts: Arc<Semaphore>,
     parallel: Arc<Semaphore>,
     buffered: Arc<Semaphore>,
 }
 
-impl Share {
-    pub fn new(node: &Arc<Places>) -> Self {
+impl WorkloadShare {
+    pub fn new(node: &Arc<ConnectionLimiter>) -> Self {
         let lookups = Arc::new(Semaphore::new(limit::LOOKUPS_EACH_MAX));
         let parts = Arc::new(Semaphore::new(limit::PARTS_EACH_MAX));
         Self {
-            own: Places::new(limit::CONNECTIONS_EACH_MAX),
+            workload: ConnectionLimiter::new(limit::CONNECTIONS_EACH_MAX),
             node: Arc::clone(node),
             lookups,
             parts,
-            parallel: Arc::new(Semaphore::new(limit::CONNECTIONS_EACH_MAX - RESERVED)),
+            parallel: Arc::new(Semaphore::new(limit::CONNECTIONS_EACH_MAX - RESERVED_CONNECTIONS)),
             buffered: Arc::new(Semaphore::new(BUFFERED_BYTES_MAX)),
         }
     }
 
-    /// The limit that keeps a new connection waiting now.
-    pub fn exhausted(&self) -> Limit {
-        let is_own = self.own.free.available_permits() == 0 || self.node.free.available_permits() > 0;
-        if is_own { Limit::Workload } else { Limit::Node(self.node.count) }
+    /// Returns the limit that currently blocks a new connection.
+    pub fn exhausted_limit(&self) -> ConnectionLimit {
+        let is_workload_limit =
+            self.workload.permits.available_permits() == 0 || self.node.permits.available_permits() > 0;
+        if is_workload_limit { ConnectionLimit::Workload } else { ConnectionLimit::Node(self.node.capacity) }
     }
 
-    /// Waits until a call may have one more open request: its own `first`, or one of the workload's parallel ones.
-    pub async fn request(&self, first: Arc<Semaphore>) -> Option<OwnedSemaphorePermit> {
+    /// Waits for a permit to open a request: either the call's own `first` permit, or one of the workload's
+    /// permits for parallel requests.
+    pub async fn acquire_request(&self, first: Arc<Semaphore>) -> Option<OwnedSemaphorePermit> {
         tokio::select! {
             biased;
             permit = first.acquire_owned() => permit.ok(),
@@ -137,49 +139,51 @@ impl Share {
         }
     }
 
-    /// The right to buffer so many more bytes of responses.
-    pub fn buffer(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
+    /// Tries to acquire a permit to buffer `bytes` more bytes of responses.
+    pub fn try_acquire_buffer(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
         Arc::clone(&self.buffered).try_acquire_many_owned(u32::try_from(bytes).ok()?).ok()
     }
 
-    /// Waits for a place, first among its own.
-    pub async fn place(&self) -> Option<Place> {
-        let own = self.own.take().await?;
-        Some(Place { _own: own, _of_node: self.node.take().await? })
+    /// Waits for a connection permit, first from the workload's limit and then from the node's.
+    pub async fn acquire_connection(&self) -> Option<ConnectionPermit> {
+        let workload_permit = self.workload.acquire().await?;
+        Some(ConnectionPermit { _workload: workload_permit, _node: self.node.acquire().await? })
     }
 
-    /// A place for somebody who cannot wait. Where there is none, idle connections make room for the next.
-    pub fn place_now(&self) -> Option<Place> {
-        let take = |places: &Places| {
-            let place = places.take_now();
-            if place.is_none() {
-                places.close_idle();
+    /// Tries to acquire a connection permit without waiting. On failure, closes an idle connection so that a
+    /// later attempt can succeed.
+    pub fn try_acquire_connection(&self) -> Option<ConnectionPermit> {
+        let take = |limiter: &ConnectionLimiter| {
+            let permit = limiter.try_acquire();
+            if permit.is_none() {
+                limiter.close_idle();
             }
-            place
+            permit
         };
-        let own = take(&self.own)?;
-        Some(Place { _own: own, _of_node: take(&self.node)? })
+        let workload_permit = take(&self.workload)?;
+        Some(ConnectionPermit { _workload: workload_permit, _node: take(&self.node)? })
     }
 
-    /// Idle connections that are closed where others need their places.
-    pub fn add_idle(&self, idle: &Weak<dyn Idle>) {
-        self.own.idle().push(Weak::clone(idle));
+    /// Registers a holder of idle connections, which are closed when their permits are needed.
+    pub fn register_idle(&self, idle: &Weak<dyn IdleConnections>) {
+        self.workload.idle().push(Weak::clone(idle));
         self.node.idle().push(Weak::clone(idle));
     }
 
-    /// Whether a connection may stay open without a request. A quarter of the node's is for those who need one.
-    pub fn has_room_for_idle(&self) -> bool {
-        let is_roomy = self.node.free.available_permits() >= self.node.count / 4;
-        is_roomy && !self.own.is_wanted() && !self.node.is_wanted()
+    /// Returns whether a connection may stay open while idle. A quarter of the node's permits is kept free
+    /// for new connections.
+    pub fn may_keep_idle(&self) -> bool {
+        let has_spare_permits = self.node.permits.available_permits() >= self.node.capacity / 4;
+        has_spare_permits && !self.workload.has_waiters() && !self.node.has_waiters()
     }
 
-    /// Leave to look one name up.
-    pub async fn lookup(&self) -> Option<OwnedSemaphorePermit> {
+    /// Waits for a permit for one DNS lookup.
+    pub async fn acquire_lookup(&self) -> Option<OwnedSemaphorePermit> {
         Arc::clone(&self.lookups).acquire_owned().await.ok()
     }
 
-    /// Leave to have one part of an object in memory.
-    pub async fn part(&self) -> Option<OwnedSemaphorePermit> {
+    /// Waits for a permit to buffer one upload part in memory.
+    pub async fn acquire_part(&self) -> Option<OwnedSemaphorePermit> {
         Arc::clone(&self.parts).acquire_owned().await.ok()
     }
 }
@@ -190,38 +194,40 @@ mod tests {
     use futures::FutureExt;
 
     #[tokio::test]
-    async fn no_workload_takes_more_than_its_share_and_all_together_no_more_than_the_node_has() {
-        let node = Arc::new(Places::new(limit::CONNECTIONS_EACH_MAX + 1));
-        let (greedy, other) = (Share::new(&node), Share::new(&node));
-        let mut taken: Vec<_> = std::iter::from_fn(|| greedy.place_now()).collect();
-        assert_eq!(taken.len(), limit::CONNECTIONS_EACH_MAX);
-        assert!(greedy.place().now_or_never().is_none());
-        let last = other.place().now_or_never().flatten();
-        assert!(last.is_some(), "the others have theirs");
+    async fn connections_are_limited_per_workload_and_per_node() {
+        let node = Arc::new(ConnectionLimiter::new(limit::CONNECTIONS_EACH_MAX + 1));
+        let (greedy, other) = (WorkloadShare::new(&node), WorkloadShare::new(&node));
+        let mut permits: Vec<_> = std::iter::from_fn(|| greedy.try_acquire_connection()).collect();
+        assert_eq!(permits.len(), limit::CONNECTIONS_EACH_MAX);
+        assert!(greedy.acquire_connection().now_or_never().is_none());
+        let last = other.acquire_connection().now_or_never().flatten();
+        assert!(last.is_some(), "another workload can still connect");
         assert!(
-            other.place_now().is_none() && other.place().now_or_never().is_none(),
-            "the node has no more"
+            other.try_acquire_connection().is_none() && other.acquire_connection().now_or_never().is_none(),
+            "the node's limit is reached"
         );
-        taken.pop();
-        assert!(other.place_now().is_some());
+        permits.pop();
+        assert!(other.try_acquire_connection().is_some());
     }
 
-    struct Kept(Mutex<Vec<Place>>);
+    struct IdlePermits(Mutex<Vec<ConnectionPermit>>);
 
-    impl Idle for Kept {
+    impl IdleConnections for IdlePermits {
         fn close_one(&self) -> bool {
             self.0.lock().unwrap().pop().is_some()
         }
     }
 
     #[tokio::test]
-    async fn idle_connections_of_anybody_make_room_for_who_needs_one() {
-        let node = Arc::new(Places::new(2));
-        let (quiet, busy) = (Share::new(&node), Share::new(&node));
-        let kept = Arc::new(Kept(Mutex::new(std::iter::from_fn(|| quiet.place_now()).collect())));
-        let idle: Arc<dyn Idle> = Arc::clone(&kept) as _;
-        quiet.add_idle(&Arc::downgrade(&idle));
-        assert!(busy.place().now_or_never().flatten().is_some());
-        assert_eq!(kept.0.lock().unwrap().len(), 1);
+    async fn idle_connections_of_other_workloads_are_closed_to_free_permits() {
+        let node = Arc::new(ConnectionLimiter::new(2));
+        let (quiet, busy) = (WorkloadShare::new(&node), WorkloadShare::new(&node));
+        let idle_permits = Arc::new(IdlePermits(Mutex::new(
+            std::iter::from_fn(|| quiet.try_acquire_connection()).collect(),
+        )));
+        let idle: Arc<dyn IdleConnections> = Arc::clone(&idle_permits) as _;
+        quiet.register_idle(&Arc::downgrade(&idle));
+        assert!(busy.acquire_connection().now_or_never().flatten().is_some());
+        assert_eq!(idle_permits.0.lock().unwrap().len(), 1);
     }
 }

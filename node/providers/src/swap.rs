@@ -1,5 +1,7 @@
-//! Key-value stores whose provider changes while they are used. [`orbweave_core::migration`] decides; here operations
-//! are [held back and noted](switch), keys [copied](copy), and the ledger [read and swapped](member).
+//! Live migration of key-value stores between providers.
+//!
+//! [`orbweave_core::migration`] makes the decisions. This module [pauses operations and tracks written
+//! keys](switch), [copies keys](copy), and [reads and updates the ledger](member).
 
 mod copy;
 mod member;
@@ -7,91 +9,106 @@ mod switch;
 #[cfg(test)]
 mod tests;
 
-use crate::connect::Driver;
-use member::Run;
+use crate::connect::ConnectionTask;
+use member::MigrationRun;
 use orbweave_core::migration::{LEDGERS, Member, Report, Writers};
 use orbweave_model::uses::{Migration, MigrationStage, StoreUse};
 use orbweave_wasm::{Later, Store};
 use std::sync::Arc;
 pub(crate) use switch::Switch;
 
-/// What a migration needs to know of the mesh.
+/// Provides the information about the mesh that a migration needs.
 pub trait Peers: Send + Sync {
-    /// This node, with a life that is drawn anew.
+    /// Returns this node as a ledger member, with a newly generated incarnation.
     fn me(&self) -> Later<Member>;
-    /// Who may be writing to a workload's stores.
+    /// Returns the nodes and zones that may be writing to a workload's stores.
     fn writers(&self, workload: &str) -> Later<Writers>;
 }
 
-/// Opens a store of this name at a provider, with a connection of its own.
-pub(crate) type Open<'a> = &'a dyn Fn(&str, &StoreUse) -> Option<Arc<dyn Store>>;
+/// A function that opens the named store at a provider, using a new connection.
+pub(crate) type OpenStore<'a> = &'a dyn Fn(&str, &StoreUse) -> Option<Arc<dyn Store>>;
 
-/// One store of a workload, over all generations that have the same data in it.
+/// Binds one store of a workload to its provider. Persists across workload generations as long as they refer
+/// to the same data.
 pub(crate) struct Binding {
     pub switch: Arc<Switch>,
     provider: StoreUse,
-    run: Option<(Arc<Run>, Driver)>,
+    migration_run: Option<(Arc<MigrationRun>, ConnectionTask)>,
 }
 
 impl Binding {
-    /// Follows a workload's record. It keeps the binding of before unless the store has other data now.
-    pub fn follow(
-        mut before: Option<Self>,
+    /// Creates or updates a binding to match a workload's record. Reuses `previous` unless the store refers
+    /// to different data.
+    pub fn update(
+        mut previous: Option<Self>,
         (name, provider): (&str, &StoreUse),
         migration: Option<&Migration>,
-        (open, workload, peers): (Open<'_>, &str, Option<&Arc<dyn Peers>>),
+        (open, workload, peers): (OpenStore<'_>, &str, Option<&Arc<dyn Peers>>),
     ) -> Option<Self> {
-        let is_newcomer = before.is_none();
-        if let Some(before) = &mut before {
-            before.end_run(provider, migration);
+        let is_late_joiner = previous.is_none();
+        if let Some(previous) = &mut previous {
+            previous.finish_obsolete_run(provider, migration);
         }
-        let mut binding = match before.filter(|before| before.provider.url == provider.url) {
-            Some(before) if before.provider == *provider => before,
-            // Another size or login. Calls that run must stay behind the switch, where a later migration sees them.
-            Some(before) => {
-                before.switch.reconnect(open(name, provider)?);
-                Self { provider: provider.clone(), ..before }
+        let mut binding = match previous.filter(|previous| previous.provider.url == provider.url) {
+            Some(previous) if previous.provider == *provider => previous,
+            // Only the size or login changed. Keep the switch, so that a later migration still sees in-flight
+            // calls.
+            Some(previous) => {
+                previous.switch.reconnect(open(name, provider)?);
+                Self { provider: provider.clone(), ..previous }
             }
-            None => {
-                Self { switch: Switch::new(open(name, provider)?), provider: provider.clone(), run: None }
-            }
+            None => Self {
+                switch: Switch::new(open(name, provider)?),
+                provider: provider.clone(),
+                migration_run: None,
+            },
         };
         let Some(migration) = migration else { return Some(binding) };
-        if binding.run.is_none() {
+        if binding.migration_run.is_none() {
             let side = |provider: &StoreUse| {
                 let ledgers = open(if provider.is_of_mesh() { LEDGERS } else { name }, provider)?;
-                Some(member::Side { data: open(name, provider)?, ledgers })
+                Some(member::ProviderStores { data: open(name, provider)?, ledgers })
             };
             let Some((sides, peers)) = side(provider).zip(side(&migration.to)).zip(peers) else {
-                // A provider of a later version. Once the copy has begun the old one may be stale.
+                // The provider requires a newer Orbweave version. Once copying has started, the old provider
+                // may be stale.
                 return (migration.stage == MigrationStage::Check).then_some(binding);
             };
-            binding.run =
-                Some(Run::begin(migration, sides, (&binding.switch, is_newcomer), (workload, peers)));
+            binding.migration_run = Some(MigrationRun::start(
+                migration,
+                sides,
+                (&binding.switch, is_late_joiner),
+                (workload, peers),
+            ));
         }
         if migration.stage == MigrationStage::Cancel {
-            binding.run.iter().for_each(|(run, _)| run.fail("an operator cancelled it".to_owned()));
+            binding
+                .migration_run
+                .iter()
+                .for_each(|(run, _)| run.fail("an operator cancelled the migration".to_owned()));
         }
         Some(binding)
     }
 
-    /// Ends a check or a copy that the record names no more. The record may tell its outcome before the ledger does.
-    fn end_run(&mut self, provider: &StoreUse, migration: Option<&Migration>) {
+    /// Finishes a check or copy that is absent from the workload's record. The record may reveal the outcome
+    /// before the ledger does.
+    fn finish_obsolete_run(&mut self, provider: &StoreUse, migration: Option<&Migration>) {
         let identity = |migration: &Migration| (migration.id, migration.stage == MigrationStage::Check);
-        let ended = self.run.take_if(|(run, _)| migration.map(identity) != Some(identity(&run.migration)));
+        let ended =
+            self.migration_run.take_if(|(run, _)| migration.map(identity) != Some(identity(&run.migration)));
         let Some((run, _)) = ended.filter(|(run, _)| run.migration.stage != MigrationStage::Check) else {
             return;
         };
         let Migration { id, to, .. } = &run.migration;
         let has_moved = to.url == provider.url;
-        self.switch.end(*id, has_moved.then_some(&run.new.data));
-        if self.switch.is_at(&run.new.data) {
+        self.switch.finish_migration(*id, has_moved.then_some(&run.new.data));
+        if self.switch.uses_store(&run.new.data) {
             self.provider = to.clone();
         }
     }
 
-    /// How far its migration is.
+    /// Returns the progress of the store's migration, if there is one.
     pub fn report(&self) -> Option<Report> {
-        self.run.as_ref().map(|(run, _)| run.report())
+        self.migration_run.as_ref().map(|(run, _)| run.report())
     }
 }

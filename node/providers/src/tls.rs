@@ -1,4 +1,4 @@
-//! TLS by rustls, with the certificates that the operating system trusts.
+//! TLS client based on rustls, using the operating system's trusted root certificates.
 
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, RootCertStore};
@@ -8,38 +8,38 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-/// Speaks TLS as a client. The certificates are read when the first connection wants them.
+/// A TLS client. Root certificates are loaded when the first connection needs them.
 pub(crate) struct Tls {
-    given: Option<RootCertStore>,
+    custom_roots: Option<RootCertStore>,
     config: OnceLock<Result<Arc<ClientConfig>, String>>,
 }
 
 impl Tls {
-    /// Trusts these certificates, or those of the system.
-    pub fn new(given: Option<RootCertStore>) -> Self {
-        Self { given, config: OnceLock::new() }
+    /// Creates a client that trusts `custom_roots`, or the system's root certificates if `None`.
+    pub fn new(custom_roots: Option<RootCertStore>) -> Self {
+        Self { custom_roots, config: OnceLock::new() }
     }
 
-    /// Greets a host, whose certificate must be for this name.
-    pub async fn greet(&self, host: &str, stream: TcpStream) -> io::Result<TlsStream<TcpStream>> {
+    /// Performs the TLS handshake, verifying that the server's certificate is valid for `host`.
+    pub async fn handshake(&self, host: &str, stream: TcpStream) -> io::Result<TlsStream<TcpStream>> {
         let connector = TlsConnector::from(self.shared_config().map_err(io::Error::other)?);
         let bare = host.trim_start_matches('[').trim_end_matches(']');
         let name = ServerName::try_from(bare.to_owned()).map_err(io::Error::other)?;
         connector.connect(name, stream).await
     }
 
-    /// For a client that does its own handshake.
+    /// Returns the TLS configuration, for clients that perform their own handshake.
     pub fn config(&self) -> Result<ClientConfig, String> {
         self.shared_config().map(Arc::unwrap_or_clone)
     }
 
     fn shared_config(&self) -> Result<Arc<ClientConfig>, String> {
-        self.config.get_or_init(|| config(self.given.clone())).clone()
+        self.config.get_or_init(|| build_config(self.custom_roots.clone())).clone()
     }
 }
 
-fn config(given: Option<RootCertStore>) -> Result<Arc<ClientConfig>, String> {
-    let roots = match given {
+fn build_config(custom_roots: Option<RootCertStore>) -> Result<Arc<ClientConfig>, String> {
+    let roots = match custom_roots {
         Some(roots) => roots,
         None => {
             let found = rustls_native_certs::load_native_certs();
@@ -48,7 +48,8 @@ fn config(given: Option<RootCertStore>) -> Result<Arc<ClientConfig>, String> {
             if roots.is_empty() {
                 let errors = found.errors.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
                 return Err(format!(
-                    "this node's machine trusts no certificate ({errors}): install ca-certificates"
+                    "no trusted root certificates found on this node's machine ({errors}): install \
+                     ca-certificates"
                 ));
             }
             roots

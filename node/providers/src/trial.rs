@@ -1,30 +1,31 @@
-//! Tries a bucket before it becomes the provider of a container.
+//! Checks that a bucket is accessible before it becomes the provider of a container.
 
 use crate::blobs::Bucket;
-use crate::connect::Driver;
+use crate::connect::ConnectionTask;
 use orbweave_core::migration::Report;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout_at};
 
 const TIMEOUT: Duration = Duration::from_secs(8);
-/// Failures are retried for so long: the login may still be on its way to this node.
-const RETRY_FOR: Duration = Duration::from_secs(2);
-const RETRY_PAUSE: Duration = Duration::from_millis(500);
+/// How long failures are retried. The login may not have reached this node yet.
+const RETRY_WINDOW: Duration = Duration::from_secs(2);
+const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 pub(crate) struct BucketTrial {
     id: u64,
     result: Arc<OnceLock<Result<(), String>>>,
-    _task: Driver,
+    _task: ConnectionTask,
 }
 
 impl BucketTrial {
-    /// Call it within a tokio runtime. `bucket` is None if this node cannot read the address.
+    /// Starts checking `bucket`, which is `None` if this node cannot parse the address. Must be called within
+    /// a tokio runtime.
     pub fn start(id: u64, bucket: Option<Bucket>) -> Self {
         let result = Arc::new(OnceLock::new());
         let shared = Arc::clone(&result);
-        let task = tokio::spawn(async move { shared.set(try_bucket(bucket).await) });
-        Self { id, result, _task: Driver(task.abort_handle()) }
+        let task = tokio::spawn(async move { shared.set(check_bucket(bucket).await) });
+        Self { id, result, _task: ConnectionTask(task.abort_handle()) }
     }
 
     pub fn report(&self) -> Report {
@@ -33,14 +34,15 @@ impl BucketTrial {
     }
 }
 
-async fn try_bucket(bucket: Option<Bucket>) -> Result<(), String> {
-    let (bucket, started) = (bucket.ok_or("this node cannot read the address: upgrade it")?, Instant::now());
+async fn check_bucket(bucket: Option<Bucket>) -> Result<(), String> {
+    let (bucket, started) =
+        (bucket.ok_or("this node cannot parse the address: upgrade the node")?, Instant::now());
     loop {
         match timeout_at(started + TIMEOUT, bucket.check()).await {
             Ok(Ok(())) => return Ok(()),
-            Ok(Err(_)) if started.elapsed() < RETRY_FOR => sleep(RETRY_PAUSE).await,
-            Ok(Err(why)) => return Err(format!("cannot list the new bucket: {why}")),
-            Err(_) => return Err("the new bucket's server did not answer in time".to_owned()),
+            Ok(Err(_)) if started.elapsed() < RETRY_WINDOW => sleep(RETRY_DELAY).await,
+            Ok(Err(reason)) => return Err(format!("cannot list the new bucket: {reason}")),
+            Err(_) => return Err("the new bucket's server did not respond in time".to_owned()),
         }
     }
 }

@@ -1,16 +1,16 @@
-//! What lies on a node's disk is checked before it is used.
+//! Tests that files on a node's disk are verified before use.
 
-use crate::support::{Keys, Mesh, component_bytes, damage, secs, turn, until};
+use crate::support::{Keys, Mesh, acquire_permit, component_bytes, corrupt_file, secs, wait_for};
 use orbweave_model::Hash;
 use orbweave_node::api::event::{Event, EventKind};
 use std::path::{Path, PathBuf};
 
-fn files_with(dir: &Path, suffix: &str) -> Vec<PathBuf> {
+fn files_with_suffix(dir: &Path, suffix: &str) -> Vec<PathBuf> {
     let mut found = Vec::new();
     for entry in std::fs::read_dir(dir).unwrap() {
         let path = entry.unwrap().path();
         if path.is_dir() {
-            found.extend(files_with(&path, suffix));
+            found.extend(files_with_suffix(&path, suffix));
         } else if path.to_string_lossy().ends_with(suffix) {
             found.push(path);
         }
@@ -18,54 +18,54 @@ fn files_with(dir: &Path, suffix: &str) -> Vec<PathBuf> {
     found
 }
 
-fn compiled(events: &[Event]) -> Vec<&str> {
+fn compile_messages(events: &[Event]) -> Vec<&str> {
     events.iter().filter(|e| e.kind == EventKind::Compiled).map(|e| e.text.as_str()).collect()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_alone_runs_again_what_it_held_after_checking_it() {
-    let _turn = turn().await;
+async fn isolated_node_verifies_its_files_before_restarting_its_replicas() {
+    let _permit = acquire_permit().await;
     let mut mesh = Mesh::start(&[("n1", &[]), ("n2", &["--label=role=worker"])]).await;
-    let keys = Keys::of(&mesh.nodes[0]).await;
+    let keys = Keys::load(&mesh.nodes[0]).await;
     mesh.nodes[0].upload(&component_bytes("hello-http")).await.unwrap();
     let requires = "role=worker".parse().unwrap();
     let spec = keys.spec(1, keys.release("hello", "hello-http"));
     let spec = orbweave_core::workload::WorkloadSpec { requires, ..spec };
     mesh.nodes[0].submit(keys.record("hello", &spec)).await.unwrap();
-    mesh.nodes[1].answers("hello.mesh", secs(30)).await;
+    mesh.nodes[1].wait_for_response("hello.mesh", secs(30)).await;
 
-    // From here on the holder is alone: nobody whom it could ask for anything.
+    // From here on, the holder has no peer to fetch anything from.
     mesh.nodes[0].kill();
     let holder = &mut mesh.nodes[1];
     holder.kill();
     holder.up().await;
-    holder.answers("hello.mesh", secs(20)).await;
-    assert_eq!(compiled(&holder.events().await), ["the component of hello was found compiled"]);
+    holder.wait_for_response("hello.mesh", secs(20)).await;
+    assert_eq!(compile_messages(&holder.events().await), ["the component of hello was found compiled"]);
 
-    // A compilation that was tampered with is not used: it is made again.
+    // Corrupted machine code is not used: the component is recompiled.
     holder.kill();
-    let cached = files_with(&holder.cache(), ".cwasm");
+    let cached = files_with_suffix(&holder.cache(), ".cwasm");
     assert_eq!(cached.len(), 1);
-    damage(&cached[0]);
+    corrupt_file(&cached[0]);
     let damaged = std::fs::read(&cached[0]).unwrap();
     holder.up().await;
-    holder.answers("hello.mesh", secs(30)).await;
-    assert_eq!(compiled(&holder.events().await), ["the component of hello is compiled"]);
+    holder.wait_for_response("hello.mesh", secs(30)).await;
+    assert_eq!(compile_messages(&holder.events().await), ["the component of hello is compiled"]);
     assert_ne!(std::fs::read(&cached[0]).unwrap(), damaged, "the file was replaced");
 
-    // A component that was tampered with does not run, compiled before or not.
+    // A corrupted component does not run, even if it was compiled before.
     holder.kill();
     let hash = Hash::of(&component_bytes("hello-http")).to_string();
-    let blobs: Vec<_> = files_with(&holder.dir.blobs(), ".data");
+    let blobs: Vec<_> = files_with_suffix(&holder.dir.blobs(), ".data");
     let blob = blobs.iter().find(|path| path.to_string_lossy().contains(&hash));
-    damage(blob.unwrap_or_else(|| panic!("{hash} is not among {blobs:?}")));
+    corrupt_file(blob.unwrap_or_else(|| panic!("{hash} is not among {blobs:?}")));
     holder.up().await;
-    let failed = until("the refusal of a damaged component", secs(20), async || {
+    let failed = wait_for("the refusal of a damaged component", secs(20), async || {
         let refused = [EventKind::Failed, EventKind::FetchFailed, EventKind::ReleaseRefused];
         holder.events().await.into_iter().find(|e| refused.contains(&e.kind))
     })
     .await;
     println!("a damaged component: {}", failed.cause.unwrap_or_default());
-    let answer = crate::support::web(holder.ingress(), "hello.mesh", "/", "").await.unwrap();
-    assert_eq!(answer.status, 503, "{answer:?}");
+    let response = crate::support::http_request(holder.ingress(), "hello.mesh", "/", "").await.unwrap();
+    assert_eq!(response.status, 503, "{response:?}");
 }

@@ -1,37 +1,44 @@
-//! Exclusive work counts in its data, and goes on counting when its node is killed.
+//! Tests exclusive work with a counter that keeps its value in the slot store and survives the loss of its
+//! node.
 
-use crate::support::{Mesh, Node, manifest, secs, turn, until, web};
+use crate::support::{Mesh, Node, acquire_permit, http_request, manifest, secs, wait_for};
 use orbweave_node::api::types::ExclusiveView;
 use std::net::SocketAddr;
 
 const SPEC: &str = "partition: { class: exclusive, lease: 2s }\nroute: { host: counter.mesh }\n";
 
-/// Asks once; the number, if a replica answered with one.
-async fn count(node: &Node) -> Option<u64> {
-    let answer = web(node.ingress(), "counter.mesh", "/", "").await.ok()?;
-    answer.status.is_success().then(|| answer.text().trim().parse().ok())?
+/// Sends one request, and returns the counter's value if a replica responded with one.
+async fn increment_counter(node: &Node) -> Option<u64> {
+    let response = http_request(node.ingress(), "counter.mesh", "/", "").await.ok()?;
+    response.status.is_success().then(|| response.text().trim().parse().ok())?
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_count_goes_on_when_its_voters_change_and_its_node_is_killed() {
-    let _turn = turn().await;
+async fn counter_continues_after_its_voters_change_and_its_node_is_killed() {
+    let _permit = acquire_permit().await;
     let mut mesh = Mesh::start(&[("n1", &[]), ("n2", &[]), ("n3", &[]), ("n4", &[])]).await;
     let ids = mesh.ids().await;
     mesh.nodes[0].deploy(&manifest("counter", "counter", SPEC)).await;
-    let mut last = until("a first number", secs(30), async || count(&mesh.nodes[0]).await).await;
+    let mut last =
+        wait_for("a first number", secs(30), async || increment_counter(&mesh.nodes[0]).await).await;
     for _ in 0..20 {
-        let next = count(&mesh.nodes[1]).await.unwrap();
+        let next = increment_counter(&mesh.nodes[1]).await.unwrap();
         assert_eq!(next, last + 1);
         last = next;
     }
-    for (before, after, why) in [
+    for (before, after, reason) in [
         ("lease: 2s", "lease: 5s", "counter has a lease of 2000ms, which stays"),
         ("class: exclusive, lease: 2s", "", "counter is exclusive, and stays so"),
     ] {
         let file = mesh.root.path().join("other.yaml");
         std::fs::write(&file, manifest("counter", "counter", &SPEC.replace(before, after))).unwrap();
         let plan = mesh.nodes[0].run(&["plan", "-f", file.to_str().unwrap()]).await;
-        assert!(plan.out.contains(&format!("It would be refused: {why}")), "{}{}", plan.out, plan.err);
+        assert!(
+            plan.stdout.contains(&format!("It would be refused: {reason}")),
+            "{}{}",
+            plan.stdout,
+            plan.stderr
+        );
     }
     let voters = async |args: &[&str]| {
         let args = [&["voters", "counter", "-o", "json"], args].concat();
@@ -39,18 +46,19 @@ async fn a_count_goes_on_when_its_voters_change_and_its_node_is_killed() {
     };
     let first = voters(&[]).await;
     assert_eq!((first.voters.len(), first.before.len()), (3, 0));
-    // The fourth node in the place of the first voter.
+    // Replace the first voter with the fourth node.
     let new: Vec<String> = ids.iter().filter(|id| **id != first.voters[0]).map(ToString::to_string).collect();
     voters(&["--to", &new.join(",")]).await;
-    // Nothing is lost on the way from those before to the new ones.
+    // No increment is lost during the change of voters.
     for _ in 0..20 {
-        let next = count(&mesh.nodes[2]).await.unwrap();
+        let next = increment_counter(&mesh.nodes[2]).await.unwrap();
         assert_eq!(next, last + 1);
         last = next;
     }
-    until("the new voters lend", secs(30), async || voters(&[]).await.before.is_empty().then_some(())).await;
+    wait_for("the new voters lend", secs(30), async || voters(&[]).await.before.is_empty().then_some(()))
+        .await;
     for _ in 0..20 {
-        let next = count(&mesh.nodes[1]).await.unwrap();
+        let next = increment_counter(&mesh.nodes[1]).await.unwrap();
         assert_eq!(next, last + 1);
         last = next;
     }
@@ -58,20 +66,22 @@ async fn a_count_goes_on_when_its_voters_change_and_its_node_is_killed() {
     let holder = ids.iter().position(|id| *id == holder).unwrap();
     mesh.nodes[holder].kill();
     let other = (holder + 1) % 4;
-    let next = until("a number after the kill", secs(60), async || count(&mesh.nodes[other]).await).await;
+    let next =
+        wait_for("a number after the kill", secs(60), async || increment_counter(&mesh.nodes[other]).await)
+            .await;
     assert!(next > last, "{next} after {last}");
-    // A request that was cut off may have counted.
+    // An interrupted request may still have incremented the counter.
     assert!(next <= last + 100, "{next} after {last}");
 }
 
-/// The status of an answer that takes so many milliseconds.
-async fn sleeps(at: SocketAddr, ms: u32) -> Result<u16, String> {
-    web(at, "slow.mesh", &format!("/?ms={ms}"), "").await.map(|answer| answer.status.as_u16())
+/// Sends a request that takes `ms` milliseconds, and returns the response status.
+async fn request_sleep(at: SocketAddr, ms: u32) -> Result<u16, String> {
+    http_request(at, "slow.mesh", &format!("/?ms={ms}"), "").await.map(|response| response.status.as_u16())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_an_instance_answers_ends_with_it_also_where_another_took_its_place() {
-    let _turn = turn().await;
+async fn in_flight_request_is_aborted_when_its_instance_is_replaced() {
+    let _permit = acquire_permit().await;
     let mesh = Mesh::start(&[("n1", &[])]).await;
     let node = &mesh.nodes[0];
     let spec = |place: &str| {
@@ -83,14 +93,14 @@ async fn what_an_instance_answers_ends_with_it_also_where_another_took_its_place
     };
     node.deploy(&spec("here")).await;
     let at = node.ingress();
-    until("it answers", secs(30), async || (sleeps(at, 1).await == Ok(200)).then_some(())).await;
-    let long = tokio::spawn(sleeps(at, 240_000));
-    // Behind the long one, which its instance has then.
+    wait_for("it answers", secs(30), async || (request_sleep(at, 1).await == Ok(200)).then_some(())).await;
+    let long = tokio::spawn(request_sleep(at, 240_000));
+    // These requests follow the long one, so it has reached the instance when they complete.
     for _ in 0..20 {
-        assert_eq!(sleeps(at, 1).await, Ok(200));
+        assert_eq!(request_sleep(at, 1).await, Ok(200));
     }
     node.deploy(&spec("there")).await;
-    let ended = tokio::time::timeout(secs(60), long).await.expect("it goes on").unwrap();
-    assert_ne!(ended, Ok(200));
-    assert_eq!(sleeps(at, 1).await, Ok(200));
+    let result = tokio::time::timeout(secs(60), long).await.expect("it goes on").unwrap();
+    assert_ne!(result, Ok(200));
+    assert_eq!(request_sleep(at, 1).await, Ok(200));
 }

@@ -1,48 +1,52 @@
-//! Files of services and jobs, as their manifests grant them.
+//! Tests the file access that manifests grant to services and jobs.
 
-use crate::support::{Mesh, Node, manifest, secs, turn, until, web};
+use crate::support::{Mesh, Node, acquire_permit, http_request, manifest, secs, wait_for};
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-const PATIENCE: Duration = secs(60);
-/// A service in Rust that keeps bodies in files, beside the components that `manifest` names.
+const TIMEOUT: Duration = secs(60);
+/// A Rust service that stores request bodies in files. The path is relative to the directory that `manifest`
+/// uses.
 const SERVICE: &str = "../toolchains/dist/rust-files";
 const PROGRAM: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../components/toolchains/dist/c-files.wasm");
 
-async fn ask(node: &Node, path: &str, body: &str) -> (u16, String) {
-    let answer = web(node.ingress(), "files.mesh", path, body.to_owned()).await.unwrap();
-    (answer.status.as_u16(), answer.text())
+async fn send_request(node: &Node, path: &str, body: &str) -> (u16, String) {
+    let response = http_request(node.ingress(), "files.mesh", path, body.to_owned()).await.unwrap();
+    (response.status.as_u16(), response.text())
 }
 
 fn is_missing((status, text): &(u16, String)) -> bool {
     *status == 404 && text.contains("os error")
 }
 
-fn kept(node: &Node) -> usize {
+fn count_file_entries(node: &Node) -> usize {
     std::fs::read_dir(node.dir.files()).map_or(0, Iterator::count)
 }
 
-fn service(assets: &Path, replicas: u32) -> String {
+fn service_manifest(assets: &Path, replicas: u32) -> String {
     let uses = format!("uses: {{ files: {{ /tmp: 1Mi, /assets: {} }} }}", assets.display());
     manifest("files", SERVICE, &format!("replicas: {replicas}\n{uses}\nroute: {{ host: files.mesh }}\n"))
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_service_finds_its_assets_on_every_node_and_each_replica_has_a_scratch_folder_of_its_own() {
-    let _turn = turn().await;
+async fn service_has_its_assets_on_every_node_and_a_scratch_dir_per_replica() {
+    let _permit = acquire_permit().await;
     let mut mesh = Mesh::start(&[("n1", &[]), ("n2", &[]), ("n3", &["--scratch=0"])]).await;
     let assets = mesh.root.path().join("assets");
     std::fs::create_dir(&assets).unwrap();
     std::fs::write(assets.join("logo.txt"), "a logo").unwrap();
     let path = mesh.root.path().join("files.yaml");
-    std::fs::write(&path, service(&assets, 2)).unwrap();
+    std::fs::write(&path, service_manifest(&assets, 2)).unwrap();
     let path = path.to_str().unwrap();
     let node = &mesh.nodes[0];
-    let planned = node.run(&["plan", "-f", path]).await.out;
+    let planned = node.run(&["plan", "-f", path]).await.stdout;
     assert!(planned.contains("spec.uses.files./tmp"), "{planned}");
     let deployed = node.run(&["deploy", "-f", path]).await;
-    assert!(deployed.err.contains("1 file with 6 B travel with the component, for /assets"), "{deployed:?}");
+    assert!(
+        deployed.stderr.contains("1 file with 6 B travel with the component, for /assets"),
+        "{deployed:?}"
+    );
     assert!(deployed.ok().contains("; may use files /assets, /tmp\n"));
     let described = node.run(&["describe", "files"]).await.ok();
     for line in ["files /assets: travels with the component, read-only", "files /tmp: scratch, 1Mi"] {
@@ -50,49 +54,53 @@ async fn a_service_finds_its_assets_on_every_node_and_each_replica_has_a_scratch
     }
     assert!(node.run(&["deploy", "-f", path]).await.ok().contains("is unchanged"));
 
-    // The third node lets nobody have files.
+    // The third node has no scratch space, so it gets no replica.
     let ids = mesh.ids().await;
-    mesh.settled("files", 2, &ids[..2], PATIENCE).await;
+    mesh.wait_for_replicas("files", 2, &ids[..2], TIMEOUT).await;
     let [one, two] = [&mesh.nodes[0], &mesh.nodes[1]];
     for node in [one, two] {
-        until("the asset", PATIENCE, async || {
-            (ask(node, "/assets/logo.txt", "").await == (200, "a logo".to_owned())).then_some(())
+        wait_for("the asset", TIMEOUT, async || {
+            (send_request(node, "/assets/logo.txt", "").await == (200, "a logo".to_owned())).then_some(())
         })
         .await;
-        assert_eq!(ask(node, "/assets/logo.txt", "mine").await.0, 403);
+        assert_eq!(send_request(node, "/assets/logo.txt", "mine").await.0, 403);
     }
-    assert_eq!(ask(one, "/tmp/a", "kept").await.0, 200);
+    assert_eq!(send_request(one, "/tmp/a", "kept").await.0, 200);
     let mut seen = BTreeSet::new();
-    until("one replica has the file and the other has not", PATIENCE, async || {
+    wait_for("one replica has the file and the other has not", TIMEOUT, async || {
         for node in [one, two] {
-            let answer = ask(node, "/tmp/a", "").await;
-            assert!(answer == (200, "kept".to_owned()) || is_missing(&answer), "{answer:?}");
-            seen.insert(answer.0);
+            let response = send_request(node, "/tmp/a", "").await;
+            assert!(response == (200, "kept".to_owned()) || is_missing(&response), "{response:?}");
+            seen.insert(response.0);
         }
         (seen.len() == 2).then_some(())
     })
     .await;
 
-    // It takes no more than its size.
-    assert_eq!(ask(one, "/tmp/large", &"x".repeat(2 << 20)).await.0, 507);
+    // The scratch directory's size limit is enforced.
+    assert_eq!(send_request(one, "/tmp/large", &"x".repeat(2 << 20)).await.0, 507);
 
-    // What a crash leaves is gone after the next start.
+    // Files left by a crash are removed at the next start.
     let node = &mut mesh.nodes[0];
-    assert!(kept(node) > 0);
-    let left: BTreeSet<_> = std::fs::read_dir(node.dir.files()).unwrap().map(|e| e.unwrap().path()).collect();
+    assert!(count_file_entries(node) > 0);
+    let leftovers: BTreeSet<_> =
+        std::fs::read_dir(node.dir.files()).unwrap().map(|e| e.unwrap().path()).collect();
     node.kill();
-    assert!(left.iter().all(|path| path.exists()));
+    assert!(leftovers.iter().all(|path| path.exists()));
     node.up().await;
-    until("an empty folder", PATIENCE, async || left.iter().all(|path| !path.exists()).then_some(())).await;
-    node.run(&["delete", "files"]).await.ok();
-    until("no folder is left", PATIENCE, async || mesh.nodes.iter().all(|n| kept(n) == 0).then_some(()))
+    wait_for("an empty folder", TIMEOUT, async || leftovers.iter().all(|path| !path.exists()).then_some(()))
         .await;
+    node.run(&["delete", "files"]).await.ok();
+    wait_for("no folder is left", TIMEOUT, async || {
+        mesh.nodes.iter().all(|n| count_file_entries(n) == 0).then_some(())
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn programs_of_python_and_javascript_find_their_files() {
-    let Some(built) = crate::toolchains::built() else { return };
-    let _turn = turn().await;
+async fn python_and_javascript_programs_can_access_their_files() {
+    let Some(built) = crate::toolchains::built_dir() else { return };
+    let _permit = acquire_permit().await;
     let mesh = Mesh::start(&[("n1", &[])]).await;
     let (root, path) = (mesh.root.path(), mesh.root.path().join("jobs.yaml"));
     std::fs::write(root.join("names.txt"), "Ada").unwrap();
@@ -110,8 +118,8 @@ async fn programs_of_python_and_javascript_find_their_files() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn jobs_find_their_assets_and_what_is_too_large_is_refused_at_once() {
-    let _turn = turn().await;
+async fn jobs_read_their_assets_and_oversized_assets_are_rejected_immediately() {
+    let _permit = acquire_permit().await;
     let mesh = Mesh::start(&[("n1", &[])]).await;
     let root = mesh.root.path();
     std::fs::write(root.join("names.txt"), "Ada").unwrap();
@@ -126,15 +134,15 @@ async fn jobs_find_their_assets_and_what_is_too_large_is_refused_at_once() {
     let path = root.join("jobs.yaml");
     let run = ["job", "run", "-f", path.to_str().unwrap()];
     write("names", "names.txt");
-    // Each task begins with an empty folder.
+    // Each task starts with an empty scratch directory.
     assert_eq!(mesh.nodes[0].run(&run).await.ok(), "Ada\ndone\na \n".repeat(2));
 
     std::fs::File::create(root.join("large")).unwrap().set_len(1 << 40).unwrap();
     write("large", "large");
-    let begun = Instant::now();
+    let started = Instant::now();
     let refused = mesh.nodes[0].run(&run).await.failed();
     assert!(refused.contains("`uses.files` names 1024.0 GiB") && refused.contains("blobstore"), "{refused}");
-    assert!(begun.elapsed() < secs(2), "{:?}", begun.elapsed());
+    assert!(started.elapsed() < secs(2), "{:?}", started.elapsed());
     write("missing", "missing.txt");
     let refused = mesh.nodes[0].run(&run).await.failed();
     assert!(refused.contains("missing.txt, which cannot be read"), "{refused}");

@@ -1,6 +1,6 @@
 //! Runs the commands of the README and the guides. Each page has a script in `tests/guides`.
 
-use crate::support::{ORBWEAVE, secs, turn};
+use crate::support::{ORBWEAVE, acquire_permit, secs};
 use crate::toolchains;
 use orbweave_golden::{require_program, skip};
 use std::path::{Path, PathBuf};
@@ -17,7 +17,7 @@ async fn run_script(name: &str, programs: &[&str]) {
     if !Command::new("unshare").args(["-Urn", "true"]).output().is_ok_and(|output| output.status.success()) {
         return skip("`unshare`, and permission to create user namespaces");
     }
-    let _turn = turn().await;
+    let _turn = acquire_permit().await;
     let mut command = tokio::process::Command::new(scripts().join("run"));
     command.arg(ORBWEAVE).arg(scripts().join(format!("{name}.sh"))).stdin(Stdio::null());
     let output = tokio::time::timeout(secs(600), command.kill_on_drop(true).output()).await.unwrap().unwrap();
@@ -43,7 +43,7 @@ async fn registries() {
 
 #[tokio::test]
 async fn providers() {
-    if toolchains::built().is_some() {
+    if toolchains::built_dir().is_some() {
         run_script("providers", &["redis-server"]).await;
     }
 }

@@ -1,7 +1,8 @@
-//! Requests through an ingress: found, repeated, refused.
+//! Tests how the ingress routes, retries and rejects requests.
 
 use crate::support::{
-    Mesh, Node, Web, component_bytes, manifest, secs, turn, until, web, web_announced, web_chunked,
+    HttpResponse, Mesh, Node, acquire_permit, component_bytes, http_expect_continue, http_post_chunked,
+    http_request, manifest, secs, wait_for,
 };
 use bytes::Bytes;
 use orbweave_model::NodeId;
@@ -10,14 +11,18 @@ use orbweave_node::api::types::Status;
 use orbweave_node::ingress::{ATTEMPTS_HEADER, REPLICA_HEADER, in_flight_key};
 use tokio::task::JoinHandle;
 
-fn ask(node: &Node, host: &'static str, path: &'static str) -> JoinHandle<Result<Web, String>> {
+fn spawn_request(
+    node: &Node,
+    host: &'static str,
+    path: &'static str,
+) -> JoinHandle<Result<HttpResponse, String>> {
     let at = node.ingress();
-    tokio::spawn(async move { web(at, host, path, "").await })
+    tokio::spawn(async move { http_request(at, host, path, "").await })
 }
 
-/// Waits until `entry` has so many requests outstanding at `at`.
-async fn in_flight(entry: &Node, at: NodeId, count: u64) {
-    until("a request in flight", secs(10), async || {
+/// Waits until `entry` has at least `count` requests in flight to the node `at`.
+async fn wait_for_in_flight(entry: &Node, at: NodeId, count: u64) {
+    wait_for("a request in flight", secs(10), async || {
         let status: Status = entry.get("/v1/status").await;
         (status.counters.get(&in_flight_key(at)).copied().unwrap_or(0) >= count).then_some(())
     })
@@ -25,8 +30,8 @@ async fn in_flight(entry: &Node, at: NodeId, count: u64) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_request_whose_replica_dies_is_repeated_only_where_that_is_allowed() {
-    let _turn = turn().await;
+async fn request_whose_replica_dies_is_retried_only_on_an_idempotent_route() {
+    let _permit = acquire_permit().await;
     let worker: &[&str] = &["--label=role=worker"];
     let mut mesh = Mesh::start(&[("n1", &[]), ("n2", worker), ("n3", worker)]).await;
     let ids = mesh.ids().await;
@@ -40,31 +45,34 @@ async fn a_request_whose_replica_dies_is_repeated_only_where_that_is_allowed() {
     for (name, host) in [("again", "again.mesh"), ("once", "once.mesh")] {
         let holder = mesh.nodes[0].holders(name).await[0];
         let victim = ids.iter().position(|id| *id == holder).unwrap();
-        let asked = ask(&mesh.nodes[0], host, "/?ms=4000");
-        in_flight(&mesh.nodes[0], holder, 1).await;
+        let request = spawn_request(&mesh.nodes[0], host, "/?ms=4000");
+        wait_for_in_flight(&mesh.nodes[0], holder, 1).await;
         mesh.nodes[victim].kill();
-        let answer = asked.await.unwrap().unwrap();
+        let response = request.await.unwrap().unwrap();
         if name == "again" {
-            assert_eq!((answer.status.as_u16(), answer.text().as_str()), (200, "slept 4000 ms\n"));
-            assert_ne!(answer.header(ATTEMPTS_HEADER), "1");
-            let other = ids.iter().find(|id| answer.header(REPLICA_HEADER).starts_with(&id.short()));
-            assert!(other.is_some_and(|id| *id != holder && *id != ids[0]), "{answer:?}");
+            assert_eq!((response.status.as_u16(), response.text().as_str()), (200, "slept 4000 ms\n"));
+            assert_ne!(response.header(ATTEMPTS_HEADER), "1");
+            let other = ids.iter().find(|id| response.header(REPLICA_HEADER).starts_with(&id.short()));
+            assert!(other.is_some_and(|id| *id != holder && *id != ids[0]), "{response:?}");
         } else {
-            // Whether the guest ran to its end, nobody can tell: it is not asked again,
-            // and its client learns so when the node is held for dead, not at the deadline.
-            let (status, word) = (answer.status.as_u16(), answer.header("orbweave-error"));
-            assert_eq!((status, word), (502, "indeterminate"), "{answer:?}");
-            assert!(answer.text().contains("whether the request was carried out is unknown"), "{answer:?}");
-            assert_eq!(answer.header(ATTEMPTS_HEADER), "1");
+            // The guest may or may not have finished, so the request is not retried. The client gets the
+            // error when the node is declared down, not at the deadline.
+            let (status, error_code) = (response.status.as_u16(), response.header("orbweave-error"));
+            assert_eq!((status, error_code), (502, "indeterminate"), "{response:?}");
+            assert!(
+                response.text().contains("whether the request was carried out is unknown"),
+                "{response:?}"
+            );
+            assert_eq!(response.header(ATTEMPTS_HEADER), "1");
         }
         mesh.nodes[victim].up().await;
-        mesh.all_see_all(secs(60)).await;
+        mesh.wait_until_connected(secs(60)).await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn bodies_of_sixteen_mebibytes_pass_and_longer_ones_are_refused() {
-    let _turn = turn().await;
+    let _permit = acquire_permit().await;
     let mesh = Mesh::start(&[("n1", &["--label=role=worker"]), ("n2", &[])]).await;
     for (name, idempotent) in [("held", true), ("passed", false)] {
         let spec = format!(
@@ -73,42 +81,42 @@ async fn bodies_of_sixteen_mebibytes_pass_and_longer_ones_are_refused() {
         );
         mesh.nodes[0].deploy(&manifest(name, "echo-body", &spec)).await;
     }
-    let whole: Bytes = component_bytes("sea-watch").into_iter().cycle().take(BODY_BYTES_MAX).collect();
-    let longer: Bytes = whole.iter().copied().chain([0]).collect();
-    // At the node that runs it, and through another one.
+    let largest: Bytes = component_bytes("sea-watch").into_iter().cycle().take(BODY_BYTES_MAX).collect();
+    let oversized: Bytes = largest.iter().copied().chain([0]).collect();
+    // Send to the node that runs the guest, and through another node.
     for node in &mesh.nodes {
         for host in ["held.mesh", "passed.mesh"] {
-            node.answers(host, secs(20)).await;
-            let echoed = web(node.ingress(), host, "/", whole.clone()).await.unwrap();
+            node.wait_for_response(host, secs(20)).await;
+            let echoed = http_request(node.ingress(), host, "/", largest.clone()).await.unwrap();
             assert_eq!(echoed.status, 200, "{} at {}", host, node.name);
-            assert!(echoed.body == whole, "{host} at {}: {} bytes back", node.name, echoed.body.len());
-            let echoed = web_chunked(node.ingress(), host, "/", whole.clone()).await.unwrap();
-            assert!(echoed.body == whole, "{host} at {}: {} bytes back", node.name, echoed.body.len());
+            assert!(echoed.body == largest, "{host} at {}: {} bytes back", node.name, echoed.body.len());
+            let echoed = http_post_chunked(node.ingress(), host, "/", largest.clone()).await.unwrap();
+            assert!(echoed.body == largest, "{host} at {}: {} bytes back", node.name, echoed.body.len());
 
-            let refused = web_announced(node.ingress(), host, longer.len()).await;
+            let refused = http_expect_continue(node.ingress(), host, oversized.len()).await;
             assert!(refused.starts_with("HTTP/1.1 413 "), "{host} at {}: {refused}", node.name);
             assert!(refused.contains("at most 16777216 bytes"), "{refused}");
         }
-        let refused = web_chunked(node.ingress(), "held.mesh", "/", longer.clone()).await.unwrap();
+        let refused = http_post_chunked(node.ingress(), "held.mesh", "/", oversized.clone()).await.unwrap();
         assert_eq!(refused.status, 413, "{}", refused.text());
-        // Passed on as it comes: the answer may have begun, but it never looks whole.
-        if let Ok(answer) = web_chunked(node.ingress(), "passed.mesh", "/", longer.clone()).await {
-            assert!(!answer.status.is_success(), "{} bytes back", answer.body.len());
+        // This route streams the body, so the response may have started, but it never completes successfully.
+        if let Ok(response) = http_post_chunked(node.ingress(), "passed.mesh", "/", oversized.clone()).await {
+            assert!(!response.status.is_success(), "{} bytes back", response.body.len());
         }
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_no_route_names_is_not_found_and_the_answer_says_how_to_look() {
-    let _turn = turn().await;
+async fn unrouted_request_gets_404_with_a_hint_to_list_the_routes() {
+    let _permit = acquire_permit().await;
     let mesh = Mesh::start(&[("n1", &[])]).await;
     let node = &mesh.nodes[0];
     node.deploy(&manifest("hello", "hello-http", "route: { host: hello.mesh, path: /api }\n")).await;
-    let found = web(node.ingress(), "HELLO.mesh:8080", "/api/x?y=1", "").await.unwrap();
+    let found = http_request(node.ingress(), "HELLO.mesh:8080", "/api/x?y=1", "").await.unwrap();
     assert_eq!(found.text(), "Hello from the mesh: GET /api/x?y=1\n");
     for (host, path) in [("nobody.mesh", "/api"), ("hello.mesh", "/other"), ("", "/")] {
-        let answer = web(node.ingress(), host, path, "").await.unwrap();
-        assert_eq!(answer.status, 404, "{host}{path}: {answer:?}");
-        assert!(answer.text().contains("orbweave get"), "{}", answer.text());
+        let response = http_request(node.ingress(), host, path, "").await.unwrap();
+        assert_eq!(response.status, 404, "{host}{path}: {response:?}");
+        assert!(response.text().contains("orbweave get"), "{}", response.text());
     }
 }

@@ -1,7 +1,7 @@
-//! A node killed without warning while records are written: what it acknowledged to
-//! somebody outside is there when it comes back.
+//! Tests durability: a node that is killed while writing records still has every acknowledged record after a
+//! restart.
 
-use crate::support::{Dice, Keys, Mesh, Node, component_bytes, now_ms, secs, turn, until};
+use crate::support::{Keys, Mesh, Node, SeededRng, acquire_permit, component_bytes, now_ms, secs, wait_for};
 use orbweave_core::workload::WorkloadSpec;
 use orbweave_model::{Hlc, Wall};
 use orbweave_node::api::types::WorkloadView;
@@ -11,15 +11,14 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 const KILLS: u64 = 100;
-/// Names that one writer each writes to, one record after the other.
-const CALM: [&str; 2] = ["calm-one", "calm-two"];
-/// A name to which two records go at the same moment, the newer one first.
-const HASTY: &str = "hasty";
-/// A node writes for so long before it is killed.
-const LIFE_MS_MAX: u64 = 120;
+/// Workload names that each have one writer, which submits records sequentially.
+const SEQUENTIAL_NAMES: [&str; 2] = ["calm-one", "calm-two"];
+/// Workload name for which two records are submitted concurrently, the newer one first.
+const CONCURRENT_NAME: &str = "hasty";
+/// Maximum time for which a node writes before it is killed.
+const KILL_DELAY_MS_MAX: u64 = 120;
 
-/// What was sent and what was acknowledged, by name: the highest generations. It lives
-/// outside of the node.
+/// Highest sent and acknowledged generation of each workload, tracked outside the node.
 #[derive(Default)]
 struct Ledger {
     sent: BTreeMap<String, u64>,
@@ -36,8 +35,8 @@ struct Writer {
 }
 
 impl Writer {
-    async fn to(node: &Node) -> Arc<Self> {
-        let keys = Keys::of(node).await;
+    async fn new(node: &Node) -> Arc<Self> {
+        let keys = Keys::load(node).await;
         node.upload(&component_bytes("hello-http")).await.unwrap();
         Arc::new(Self {
             client: node.client.clone(),
@@ -48,11 +47,12 @@ impl Writer {
         })
     }
 
-    /// Writes to these names until the node is killed, starts it again, compares.
-    async fn write_and_kill(self: &Arc<Self>, node: &mut Node, names: &[&'static str], dice: &mut Dice) {
+    /// Writes records for `names`, kills the node after a random delay, restarts it, and checks that no
+    /// acknowledged record is lost.
+    async fn write_and_kill(self: &Arc<Self>, node: &mut Node, names: &[&'static str], rng: &mut SeededRng) {
         let tasks: Vec<_> =
             names.iter().map(|&name| tokio::spawn(self.clone().write_until_killed(name))).collect();
-        tokio::time::sleep(Duration::from_millis(dice.below(LIFE_MS_MAX))).await;
+        tokio::time::sleep(Duration::from_millis(rng.below(KILL_DELAY_MS_MAX))).await;
         node.kill();
         for task in tasks {
             task.await.unwrap();
@@ -69,7 +69,7 @@ impl Writer {
         }
     }
 
-    /// A deployment that no node takes, or a deletion: records, and no work.
+    /// Returns a deletion or a deployment that no node can run, so that the record starts no replica.
     fn record(&self, name: &str, generation: u64) -> Vec<u8> {
         let spec = if generation.is_multiple_of(3) {
             WorkloadSpec::deletion(generation)
@@ -81,14 +81,14 @@ impl Writer {
         self.keys.record_at(name, &spec, hlc)
     }
 
-    fn next(&self, name: &str) -> u64 {
+    fn next_generation(&self, name: &str) -> u64 {
         let mut ledger = self.ledger.lock().unwrap();
         let sent = ledger.sent.entry(name.to_owned()).or_default();
         *sent += 1;
         *sent
     }
 
-    /// Whether the node is still there.
+    /// Submits one record. Returns `false` if the node is unreachable.
     async fn write(&self, name: &str, generation: u64) -> bool {
         match self.client.post_bytes("/v1/records", self.record(name, generation).into()).await {
             Ok(_) => {
@@ -99,8 +99,8 @@ impl Writer {
                 true
             }
             Err(ClientError::Refused(refused)) => {
-                let overtaken = name == HASTY && refused.error.contains("newer specification");
-                assert!(overtaken, "{name}, generation {generation}: {refused}");
+                let superseded = name == CONCURRENT_NAME && refused.error.contains("newer specification");
+                assert!(superseded, "{name}, generation {generation}: {refused}");
                 true
             }
             Err(_) => false,
@@ -109,9 +109,9 @@ impl Writer {
 
     async fn write_until_killed(self: Arc<Self>, name: &'static str) {
         loop {
-            let earlier = self.next(name);
-            let alive = if name == HASTY {
-                let later = self.next(name);
+            let earlier = self.next_generation(name);
+            let alive = if name == CONCURRENT_NAME {
+                let later = self.next_generation(name);
                 let (one, two) = tokio::join!(self.write(name, later), self.write(name, earlier));
                 one && two
             } else {
@@ -126,22 +126,22 @@ impl Writer {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_killed_a_hundred_times_has_every_record_that_it_acknowledged() {
-    let _turn = turn().await;
+    let _permit = acquire_permit().await;
     let mut mesh = Mesh::start(&[("n1", &[])]).await;
     let node = &mut mesh.nodes[0];
-    let writer = Writer::to(node).await;
-    let mut dice = Dice(2);
+    let writer = Writer::new(node).await;
+    let mut rng = SeededRng(2);
     for kill in 1..=KILLS {
-        // Every tenth time it is killed while it still starts.
+        // In every tenth round, kill the node during startup.
         if kill.is_multiple_of(10) {
             node.kill();
             node.spawn(&["up"]);
-            tokio::time::sleep(Duration::from_millis(dice.below(LIFE_MS_MAX))).await;
+            tokio::time::sleep(Duration::from_millis(rng.below(KILL_DELAY_MS_MAX))).await;
             node.kill();
             node.up().await;
             continue;
         }
-        writer.write_and_kill(node, &CALM, &mut dice).await;
+        writer.write_and_kill(node, &SEQUENTIAL_NAMES, &mut rng).await;
     }
     let count = writer.ledger.lock().unwrap().count;
     assert!(count > 2 * KILLS, "only {count} records were acknowledged in all");
@@ -149,26 +149,26 @@ async fn a_node_killed_a_hundred_times_has_every_record_that_it_acknowledged() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn of_two_records_that_come_at_once_the_newer_one_outlives_a_kill() {
-    let _turn = turn().await;
+async fn newer_of_two_concurrent_records_survives_a_kill() {
+    let _permit = acquire_permit().await;
     let mut mesh = Mesh::start(&[("n1", &[])]).await;
-    let writer = Writer::to(&mesh.nodes[0]).await;
-    let mut dice = Dice(3);
+    let writer = Writer::new(&mesh.nodes[0]).await;
+    let mut rng = SeededRng(3);
     for _ in 0..20 {
-        writer.write_and_kill(&mut mesh.nodes[0], &[HASTY], &mut dice).await;
+        writer.write_and_kill(&mut mesh.nodes[0], &[CONCURRENT_NAME], &mut rng).await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_deletion_outlives_a_kill() {
-    let _turn = turn().await;
+async fn deletion_survives_a_kill() {
+    let _permit = acquire_permit().await;
     let mut mesh = Mesh::start(&[("n1", &[])]).await;
     let node = &mut mesh.nodes[0];
-    let keys = Keys::of(node).await;
+    let keys = Keys::load(node).await;
     node.upload(&component_bytes("hello-http")).await.unwrap();
     let spec = keys.spec(1, keys.release("hello", "hello-http"));
     node.submit(keys.record("hello", &spec)).await.unwrap();
-    node.answers("hello.mesh", secs(20)).await;
+    node.wait_for_response("hello.mesh", secs(20)).await;
     node.submit(keys.record("hello", &WorkloadSpec::deletion(2))).await.unwrap();
     node.kill();
     node.up().await;
@@ -176,7 +176,8 @@ async fn a_deletion_outlives_a_kill() {
         let views: Vec<WorkloadView> = node.get("/v1/workloads").await;
         views.iter().any(|w| w.deleted && w.generation == 2).then_some(())
     };
-    until("the deletion", secs(5), gone).await;
-    // What the killed node had claimed, it gives up once it has looked around itself.
-    until("nobody to hold it", secs(5), async || node.holders("hello").await.is_empty().then_some(())).await;
+    wait_for("the deletion", secs(5), gone).await;
+    // The restarted node releases its old claim once its startup wait is over.
+    wait_for("nobody to hold it", secs(5), async || node.holders("hello").await.is_empty().then_some(()))
+        .await;
 }

@@ -1,19 +1,19 @@
-//! Two nodes on a local network find each other with no address at all: two network
-//! namespaces, joined by a cable of the kernel's.
+//! Tests that two nodes on a local network discover each other without any configured address. The network
+//! consists of two network namespaces connected by a veth pair.
 
-use crate::support::{Mesh, Node, ORBWEAVE, secs, turn, until};
+use crate::support::{Mesh, Node, ORBWEAVE, acquire_permit, secs, wait_for};
 use orbweave_node::api::types::Status;
 use std::process::Command;
 
-/// Two namespaces with a veth pair between them; gone with this value.
+/// Two network namespaces connected by a veth pair. They are deleted on drop.
 struct Lan {
     names: [String; 2],
 }
 
 fn ip(args: &str) -> Result<(), String> {
     let output = Command::new("ip").args(args.split_whitespace()).output().map_err(|e| format!("ip: {e}"))?;
-    let said = String::from_utf8_lossy(&output.stderr).trim().to_owned();
-    if output.status.success() { Ok(()) } else { Err(format!("ip {args}: {said}")) }
+    let stderr = String::from_utf8_lossy(&output.stderr).trim().to_owned();
+    if output.status.success() { Ok(()) } else { Err(format!("ip {args}: {stderr}")) }
 }
 
 impl Lan {
@@ -44,15 +44,15 @@ impl Drop for Lan {
     }
 }
 
-fn start(node: &mut Node, namespace: &str, first: &[&str]) {
+fn start(node: &mut Node, namespace: &str, args: &[&str]) {
     let mut command = Command::new("ip");
-    command.args(["netns", "exec", namespace, ORBWEAVE]).arg("--dir").arg(node.dir.path()).args(first);
+    command.args(["netns", "exec", namespace, ORBWEAVE]).arg("--dir").arg(node.dir.path()).args(args);
     command.arg(format!("--port={}", node.port));
     node.spawn_command(command);
 }
 
-async fn sees_two(node: &Node) {
-    until(&format!("{} sees two nodes", node.name), secs(30), async || {
+async fn wait_for_two_members(node: &Node) {
+    wait_for(&format!("{} sees two nodes", node.name), secs(30), async || {
         let status: Status = node.client.get("/v1/status").await.ok()?;
         (status.members.alive == 2).then_some(())
     })
@@ -61,22 +61,24 @@ async fn sees_two(node: &Node) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn two_nodes_on_a_local_network_need_no_address() {
-    let _turn = turn().await;
+    let _permit = acquire_permit().await;
     let lan = match Lan::new("mdns") {
         Ok(lan) => lan,
-        Err(why) => return orbweave_golden::skip(&format!("root, and the Debian package iproute2 ({why})")),
+        Err(reason) => {
+            return orbweave_golden::skip(&format!("root, and the Debian package iproute2 ({reason})"));
+        }
     };
     let mut mesh = Mesh::prepare(&[("n1", &[]), ("n2", &[])]);
     mesh.nodes[0].run(&["init", "lan", "--name", "n1"]).await.ok();
     start(&mut mesh.nodes[0], &lan.names[0], &["up"]);
-    mesh.nodes[0].ready().await;
-    // The certificate comes with a ticket, which names an address.
+    mesh.nodes[0].wait_until_ready().await;
+    // Joining needs a ticket to obtain a certificate, and the ticket contains an address.
     let ticket = mesh.ticket(1, secs(600)).await;
     start(&mut mesh.nodes[1], &lan.names[1], &["join", &ticket, "--name", "n2"]);
-    mesh.nodes[1].ready().await;
-    sees_two(&mesh.nodes[1]).await;
+    mesh.nodes[1].wait_until_ready().await;
+    wait_for_two_members(&mesh.nodes[1]).await;
 
-    // Now neither has an address of the other, on the command line or on the disk.
+    // Restart both nodes without the other's address, either on the command line or on disk.
     for node in &mut mesh.nodes {
         node.kill();
         for file in [node.dir.peers(), node.dir.database()] {
@@ -89,17 +91,19 @@ async fn two_nodes_on_a_local_network_need_no_address() {
         start(node, namespace, &["up"]);
     }
     for node in &mut mesh.nodes {
-        node.ready().await;
-        sees_two(node).await;
+        node.wait_until_ready().await;
+        wait_for_two_members(node).await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_ingress_accepts_both_ip_versions_by_default_even_with_bindv6only() {
-    let _turn = turn().await;
+    let _permit = acquire_permit().await;
     let lan = match Lan::new("dual") {
         Ok(lan) => lan,
-        Err(why) => return orbweave_golden::skip(&format!("root, and the Debian package iproute2 ({why})")),
+        Err(reason) => {
+            return orbweave_golden::skip(&format!("root, and the Debian package iproute2 ({reason})"));
+        }
     };
     let namespace = &lan.names[0];
     ip(&format!("netns exec {namespace} sysctl -qw net.ipv6.bindv6only=1")).unwrap();
@@ -107,7 +111,7 @@ async fn the_ingress_accepts_both_ip_versions_by_default_even_with_bindv6only() 
     let node = &mut mesh.nodes[0];
     node.run(&["init", "lan"]).await.ok();
     start(node, namespace, &["up"]);
-    node.ready().await;
+    node.wait_until_ready().await;
     for host in ["10.77.0.1", "::1"] {
         for port in [node.port, node.port + 1] {
             let connect = format!(": <>/dev/tcp/{host}/{port}");

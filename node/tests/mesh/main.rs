@@ -1,12 +1,11 @@
-//! Real nodes: processes of the `orbweave` binary on loopback, asked and disturbed from
-//! outside. What is claimed of the mesh is shown here on the mesh.
+//! End-to-end tests of the mesh. They run real `orbweave` processes on loopback, send them requests and
+//! inject faults from outside.
 
 mod accounts;
-mod answers;
 mod applications;
 mod backups;
-mod bad_days;
 mod cli;
+mod clock_and_identity;
 mod compiling;
 mod dashboard;
 mod degraded;
@@ -17,10 +16,10 @@ mod exclusive;
 mod expiry;
 mod failover;
 mod files;
-mod front;
 mod full_disk;
 mod guides;
 mod http;
+mod ingress;
 mod jobs;
 mod kills;
 mod lan;
@@ -35,10 +34,11 @@ mod openapi;
 mod outages;
 mod port_mapping;
 mod reclaim;
-mod refusals;
 mod registries;
+mod rejections;
 mod released;
 mod replacement;
+mod responses;
 mod restart;
 mod rollouts;
 mod routes;

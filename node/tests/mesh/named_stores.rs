@@ -1,6 +1,9 @@
-//! Stores that several workloads share, and the names and data of deleted workloads.
+//! Tests stores that several workloads share, and the names and data of deleted workloads.
 
-use crate::support::{Keys, Mesh, Node, Said, component, now_ms, secs, turn, until, web, web_put};
+use crate::support::{
+    CommandOutput, Keys, Mesh, Node, acquire_permit, component_path, http_put, http_request, now_ms, secs,
+    wait_for,
+};
 use orbweave_core::workload::{WorkloadOptions, WorkloadSpec};
 use orbweave_model::{Hlc, Wall};
 use orbweave_state::record::{Record, RecordKind};
@@ -8,9 +11,9 @@ use std::time::Duration;
 
 const TIMEOUT: Duration = secs(60);
 
-/// The specification of a service that is reached at `HOST`, and stores values or objects under request paths.
+/// Returns the specification of a service at `host` that stores values or objects under their request paths.
 fn spec(host: &str, uses: &str) -> String {
-    let guest = component(if uses.starts_with("blobstore") { "keep-object" } else { "keep-value" });
+    let guest = component_path(if uses.starts_with("blobstore") { "keep-object" } else { "keep-value" });
     format!(
         "{{ component: {}, version: 1.0.0, route: {{ host: {host} }}, uses: {{ {uses} }} }}",
         guest.display()
@@ -32,23 +35,23 @@ fn application(namespace: &str, name: &str, parts: &[(&str, &str)]) -> String {
 }
 
 /// Runs `deploy` or `plan`.
-async fn apply(node: &Node, command: &str, manifest: &str) -> Said {
+async fn apply(node: &Node, command: &str, manifest: &str) -> CommandOutput {
     let file = node.dir.path().join("manifest.yaml");
     std::fs::write(&file, manifest).unwrap();
     node.run(&[command, "-f", file.to_str().unwrap()]).await
 }
 
 async fn put(node: &Node, host: &str, path: &str, value: &str) {
-    until(&format!("a write to {host}"), TIMEOUT, async || {
-        (web_put(node.ingress(), host, path, value.into()).await.ok()?.status == 200).then_some(())
+    wait_for(&format!("a write to {host}"), TIMEOUT, async || {
+        (http_put(node.ingress(), host, path, value.into()).await.ok()?.status == 200).then_some(())
     })
     .await;
 }
 
-/// The stored value, once the guest can read its store.
+/// Waits until the guest can read its store, and returns the stored value, if any.
 async fn get(node: &Node, host: &str, path: &str) -> Option<String> {
-    until(&format!("a read from {host}"), TIMEOUT, async || {
-        let response = web(node.ingress(), host, path, "").await.ok()?;
+    wait_for(&format!("a read from {host}"), TIMEOUT, async || {
+        let response = http_request(node.ingress(), host, path, "").await.ok()?;
         match response.status.as_u16() {
             200 => Some(Some(response.text())),
             404 if response.text().starts_with("nothing is kept") => Some(None),
@@ -58,21 +61,21 @@ async fn get(node: &Node, host: &str, path: &str) -> Option<String> {
     .await
 }
 
-async fn record(node: &Node, name: &str) -> (WorkloadSpec, WorkloadOptions) {
+async fn fetch_spec(node: &Node, name: &str) -> (WorkloadSpec, WorkloadOptions) {
     let body = node.client.get_bytes(&format!("/v1/workloads/{name}/spec")).await.unwrap();
     (WorkloadSpec::decode(&body).unwrap(), WorkloadOptions::decode(&body).unwrap())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_application_shares_a_store_and_a_container_until_they_are_deleted_by_name() {
-    let _turn = turn().await;
+    let _permit = acquire_permit().await;
     let mesh = Mesh::start(&[("n1", &[]), ("n2", &[]), ("n3", &[])]).await;
     let [node, other, _] = &mesh.nodes[..] else { unreachable!() };
     let (values, objects) =
         ("keyvalue: { default: { shared: true } }", "blobstore: { objects: { shared: photos } }");
     let parts = [("api", values), ("worker", values), ("upload", objects), ("thumbs", objects)];
     let shop = application("default", "shop", &parts);
-    let plan = apply(node, "plan", &shop).await.out;
+    let plan = apply(node, "plan", &shop).await.stdout;
     assert_eq!(plan.matches("shared:shop-default keyvalue").count(), 1, "{plan}");
     let output = apply(node, "deploy", &shop).await.ok();
     assert!(output.contains("Created shared:photos: blobstore mesh"), "{output}");
@@ -83,7 +86,7 @@ async fn an_application_shares_a_store_and_a_container_until_they_are_deleted_by
     assert_eq!(get(other, "thumbs", "/cat").await.as_deref(), Some("a picture"));
     let again = apply(node, "deploy", &shop).await.ok();
     assert!(again.lines().all(|line| line.contains("is unchanged")), "{again}");
-    assert_eq!(record(node, "shared--default--photos").await.0.generation, 1);
+    assert_eq!(fetch_spec(node, "shared--default--photos").await.0.generation, 1);
     let error = node.run(&["provider", "set", "shop-api", "keyvalue=mesh"]).await.failed();
     assert!(error.contains("shared store cannot be swapped"), "{error}");
     let listed = node.run(&["get", "--all"]).await.ok();
@@ -91,7 +94,7 @@ async fn an_application_shares_a_store_and_a_container_until_they_are_deleted_by
     assert!(node.events().await.iter().all(|event| !format!("{event:?}").contains("is deleted")));
 
     let deleted = node.run(&["delete", "shop-api", "--data"]).await;
-    assert!(deleted.err.contains("still used by shop-worker"), "{deleted:?}");
+    assert!(deleted.stderr.contains("still used by shop-worker"), "{deleted:?}");
     let error = node.run(&["delete", "shared:shop-default", "--data"]).await.failed();
     assert!(error.contains("is used by shop-worker"), "{error}");
     assert_eq!(get(node, "worker", "/order").await.as_deref(), Some("seven"));
@@ -105,18 +108,18 @@ async fn an_application_shares_a_store_and_a_container_until_they_are_deleted_by
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_store_that_others_use_only_grows_and_keeps_its_ttl() {
-    let _turn = turn().await;
+async fn store_used_by_other_workloads_cannot_shrink_or_change_its_ttl() {
+    let _permit = acquire_permit().await;
     let mesh = Mesh::start(&[("n1", &[])]).await;
     let node = &mesh.nodes[0];
     let deploy = async |name, store| apply(node, "deploy", &service("team", name, store)).await;
     let limits = async || {
-        let store = &record(node, "shared--team--db").await.1.uses.unwrap().stores["default"];
+        let store = &fetch_spec(node, "shared--team--db").await.1.uses.unwrap().stores["default"];
         (store.bytes_max.unwrap() >> 20, store.lifetime_ms)
     };
     deploy("a", "{ shared: db, mesh: 8Mi, ttl: 1h }").await.ok();
     deploy("b", "{ shared: db }").await.ok();
-    assert!(deploy("b", "{ shared: db, mesh: 4Mi }").await.err.contains("keeps its larger size"));
+    assert!(deploy("b", "{ shared: db, mesh: 4Mi }").await.stderr.contains("keeps its larger size"));
     assert!(deploy("b", "{ shared: db, ttl: 1s }").await.failed().contains("also used by a"));
     assert_eq!(limits().await, (8, Some(3_600_000)));
     deploy("b", "{ shared: db, mesh: 16Mi }").await.ok();
@@ -128,7 +131,7 @@ async fn a_store_that_others_use_only_grows_and_keeps_its_ttl() {
     let value = "x".repeat(400 << 10);
     put(node, "b", "/1", &value).await;
     put(node, "b", "/2", &value).await;
-    let third = web_put(node.ingress(), "b", "/3", value.into()).await.unwrap();
+    let third = http_put(node.ingress(), "b", "/3", value.into()).await.unwrap();
     assert!(third.text().contains("full"), "{} {}", third.status, third.text());
 
     let sized = |size| format!("keyvalue: {{ default: {{ shared: x, mesh: {size} }} }}");
@@ -139,7 +142,7 @@ async fn a_store_that_others_use_only_grows_and_keeps_its_ttl() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_does_not_open_the_store_of_another_namespace() {
-    let _turn = turn().await;
+    let _permit = acquire_permit().await;
     let mesh = Mesh::start(&[("n1", &[])]).await;
     let node = &mesh.nodes[0];
     apply(node, "deploy", &service("red", "a", "{ shared: db }")).await.ok();
@@ -147,22 +150,22 @@ async fn a_node_does_not_open_the_store_of_another_namespace() {
     put(node, "a", "/key", "private").await;
     assert_eq!(get(node, "b", "/key").await, None);
 
-    // A reference that no manifest can express.
-    let (keys, (spec, mut options)) = (Keys::of(node).await, record(node, "b").await);
-    options.uses = record(node, "a").await.1.uses;
+    // Forge a reference to another namespace's store, which no manifest can express.
+    let (keys, (spec, mut options)) = (Keys::load(node).await, fetch_spec(node, "b").await);
+    options.uses = fetch_spec(node, "a").await.1.uses;
     let body = WorkloadSpec { generation: spec.generation + 1, ..spec }.encode_with(&options);
     let hlc = Hlc { wall: Wall(now_ms() + 1), count: 0 };
     node.submit(Record::sign(&keys.operator, keys.mesh, RecordKind::WORKLOAD, "b", hlc, body)).await.unwrap();
-    let response = until("the new generation", TIMEOUT, async || {
-        web(node.ingress(), "b", "/key", "").await.ok().filter(|response| response.status != 404)
+    let response = wait_for("the new generation", TIMEOUT, async || {
+        http_request(node.ingress(), "b", "/key", "").await.ok().filter(|response| response.status != 404)
     })
     .await;
     assert!(response.status.is_server_error(), "{} {}", response.status, response.text());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn kept_data_holds_its_name_until_it_is_deleted_too() {
-    let _turn = turn().await;
+async fn kept_data_reserves_the_workload_name_until_it_is_deleted() {
+    let _permit = acquire_permit().await;
     let mesh = Mesh::start(&[("n1", &[])]).await;
     let node = &mesh.nodes[0];
     let own = "keyvalue: { default: { mesh: 8Mi, acrossZones: true } }";
@@ -180,7 +183,7 @@ async fn kept_data_holds_its_name_until_it_is_deleted_too() {
     let error = apply(node, "deploy", &application("blue", "shop", &[("api", own)])).await.failed();
     assert!(error.contains("belongs to the namespace red"), "{error}");
     node.run(&["delete", "shop"]).await.ok();
-    let (spec, kept) = record(node, "shop-web").await;
+    let (spec, kept) = fetch_spec(node, "shop-web").await;
     assert_eq!((spec.namespace().as_str(), kept.across_zones), ("red", Some(true)));
     assert_eq!(kept.uses.unwrap().stores["default"].bytes_max, Some(8 << 20));
     let error = apply(node, "deploy", &blue).await.failed();
@@ -192,19 +195,19 @@ async fn kept_data_holds_its_name_until_it_is_deleted_too() {
     assert_eq!(get(node, "web", "/key").await, None);
 }
 
-/// `ORBWEAVE_RELEASED` names the program of a release that has stores.
+/// `ORBWEAVE_RELEASED` must be the path of a released binary that supports stores.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs the program of a release in ORBWEAVE_RELEASED; .ci/night builds it"]
-async fn a_released_node_runs_no_user_of_a_shared_store() {
+async fn released_node_runs_no_workload_that_uses_a_shared_store() {
     let released = crate::support::released_program();
-    let _turn = turn().await;
+    let _permit = acquire_permit().await;
     let mut mesh = Mesh::prepare(&[("n1", &[]), ("n2", &[]), ("old", &[])]);
     mesh.nodes[2].program = released;
-    mesh.found_and_join().await;
+    mesh.init_and_join().await;
     let (node, ids) = (&mesh.nodes[0], mesh.ids().await);
     apply(node, "deploy", &service("default", "a", "{ shared: db }")).await.ok();
     node.run(&["scale", "a", "6"]).await.ok();
-    mesh.settled("a", 6, &ids[..2], TIMEOUT).await;
+    mesh.wait_for_replicas("a", 6, &ids[..2], TIMEOUT).await;
     put(&mesh.nodes[2], "a", "/key", "value").await;
     assert_eq!(get(node, "a", "/key").await.as_deref(), Some("value"));
 }

@@ -1,22 +1,25 @@
-//! The mesh on real networks: NAT, firewalls, proxies, broken routes and changing addresses.
+//! Tests the mesh on realistic networks, with NAT, firewalls, proxies, broken routes and changing addresses.
 
 mod fleet;
 mod internet;
 
-use crate::support::{secs, turn_alone, until};
+use crate::support::{acquire_all_permits, secs, wait_for};
 use fleet::{DEADLINE, Fleet, timed};
 use internet::{Internet, Nat};
 use orbweave_node::api::event::EventKind;
 use std::collections::BTreeSet;
 use std::time::Instant;
 
-async fn runs_twice(fleet: &Fleet, service: &str) -> Vec<String> {
-    let what = format!("{service} runs twice");
-    until(&what, DEADLINE, async || Some(fleet.running(service).await).filter(|nodes| nodes.len() == 2)).await
+async fn wait_for_two_replicas(fleet: &Fleet, service: &str) -> Vec<String> {
+    let description = format!("{service} runs twice");
+    wait_for(&description, DEADLINE, async || {
+        Some(fleet.replica_nodes(service).await).filter(|nodes| nodes.len() == 2)
+    })
+    .await
 }
 
-/// Every node counts once in the shared store, and no number is given twice.
-async fn counts_everywhere(fleet: &Fleet, seen: &mut BTreeSet<String>) {
+/// Increments the shared counter through every node, and asserts that no value is returned twice.
+async fn increment_on_every_node(fleet: &Fleet, seen: &mut BTreeSet<String>) {
     for node in fleet.names() {
         let count = fleet.request(&node, "visits").await;
         assert!(seen.insert(count.clone()), "{count} was given twice");
@@ -25,20 +28,20 @@ async fn counts_everywhere(fleet: &Fleet, seen: &mut BTreeSet<String>) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn two_clouds_two_homes_and_an_office_work_as_one_mesh() {
-    let _turn = turn_alone().await;
+    let _permit = acquire_all_permits().await;
     let Some(mut internet) = Internet::new("sites") else { return };
-    internet.cloud("cloud1", "198.51.100.1");
-    internet.cloud("cloud2", "198.51.100.2");
-    internet.home("home1", "203.0.113.1", Nat::Symmetric);
-    internet.home("home2", "203.0.113.2", Nat::Symmetric);
-    internet.office("office", "203.0.113.3", Some(443));
+    internet.add_cloud_host("cloud1", "198.51.100.1");
+    internet.add_cloud_host("cloud2", "198.51.100.2");
+    internet.add_home_host("home1", "203.0.113.1", Nat::Symmetric);
+    internet.add_home_host("home2", "203.0.113.2", Nat::Symmetric);
+    internet.add_office_host("office", "203.0.113.3", Some(443));
     let mut fleet =
         Fleet::init(internet, "cloud1", &["--advertise", "198.51.100.1", "--fallback-port", "443"]).await;
     fleet.join("cloud2", &["--fallback-port", "443"]).await;
     for node in ["home1", "home2", "office"] {
         fleet.join(node, &[]).await;
     }
-    fleet.all_alive().await;
+    fleet.wait_until_all_alive().await;
     fleet.deploy("hello", "hello-http", "replicas: 2").await;
     fleet.deploy("visits", "counter", "replicas: 2\nuses:\n  keyvalue: { default: mesh }").await;
     for node in fleet.names() {
@@ -49,17 +52,17 @@ async fn two_clouds_two_homes_and_an_office_work_as_one_mesh() {
         }
     }
     let mut counts = BTreeSet::new();
-    counts_everywhere(&fleet, &mut counts).await;
-    fleet.takes("cloud1", "cloud2", "direct").await;
-    fleet.takes("home1", "cloud2", "direct").await;
-    fleet.takes("home1", "home2", "via cloud").await;
-    fleet.takes("office", "cloud2", "tcp").await;
-    fleet.takes("office", "home1", "via cloud").await;
+    increment_on_every_node(&fleet, &mut counts).await;
+    fleet.wait_for_path("cloud1", "cloud2", "direct").await;
+    fleet.wait_for_path("home1", "cloud2", "direct").await;
+    fleet.wait_for_path("home1", "home2", "via cloud").await;
+    fleet.wait_for_path("office", "cloud2", "tcp").await;
+    fleet.wait_for_path("office", "home1", "via cloud").await;
     assert!(fleet.node("home1").run(&["nodes"]).await.ok().contains("via cloud"));
     assert!(fleet.node("home1").run(&["doctor"]).await.ok().contains("symmetric"));
     assert!(fleet.node("office").run(&["doctor"]).await.ok().contains("UDP is blocked"));
 
-    // No site can be dialled by the clouds, and each still has links through them.
+    // The cloud nodes cannot dial any other site, and those sites still have links relayed through them.
     fleet.restart("cloud1").await;
     fleet.restart("cloud2").await;
     let rejoined = async {
@@ -68,37 +71,37 @@ async fn two_clouds_two_homes_and_an_office_work_as_one_mesh() {
             fleet.request(node, "on-cloud2").await;
             fleet.request("home1", &format!("on-{node}")).await;
         }
-        fleet.all_alive().await;
+        fleet.wait_until_all_alive().await;
     };
     timed("both clouds restart", rejoined).await;
 
-    let victim = runs_twice(&fleet, "hello").await.pop().unwrap();
+    let victim = wait_for_two_replicas(&fleet, "hello").await.pop().unwrap();
     fleet.kill(&victim);
-    timed(&format!("the replica of {victim} is replaced"), runs_twice(&fleet, "hello")).await;
+    timed(&format!("the replica of {victim} is replaced"), wait_for_two_replicas(&fleet, "hello")).await;
     for node in fleet.names() {
         fleet.request(&node, "hello").await;
     }
-    counts_everywhere(&fleet, &mut counts).await;
+    increment_on_every_node(&fleet, &mut counts).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn traffic_resumes_when_a_route_breaks_an_address_changes_or_a_relay_dies() {
-    let _turn = turn_alone().await;
+    let _permit = acquire_all_permits().await;
     let Some(mut internet) = Internet::new("faults") else { return };
-    internet.public("a", &["198.51.100.1"]);
-    internet.public("b", &["198.51.100.2"]);
-    internet.home("x", "203.0.113.1", Nat::Symmetric);
-    internet.home("y", "203.0.113.2", Nat::Symmetric);
+    internet.add_public_host("a", &["198.51.100.1"]);
+    internet.add_public_host("b", &["198.51.100.2"]);
+    internet.add_home_host("x", "203.0.113.1", Nat::Symmetric);
+    internet.add_home_host("y", "203.0.113.2", Nat::Symmetric);
     let mut fleet = Fleet::init(internet, "a", &[]).await;
     for node in ["b", "x", "y"] {
         fleet.join(node, &[]).await;
     }
-    fleet.all_alive().await;
+    fleet.wait_until_all_alive().await;
     for node in ["b", "y"] {
         fleet.deploy_on(node).await;
         fleet.request("x", &format!("on-{node}")).await;
     }
-    fleet.takes("x", "b", "direct").await;
+    fleet.wait_for_path("x", "b", "direct").await;
     let links_lost = async || {
         let events = fleet.node("x").events().await;
         events.iter().filter(|event| event.kind == EventKind::LinkDown).count()
@@ -107,38 +110,38 @@ async fn traffic_resumes_when_a_route_breaks_an_address_changes_or_a_relay_dies(
 
     fleet.internet.cut("x-gw", "b");
     timed("a route breaks", fleet.request("x", "on-b")).await;
-    fleet.takes("x", "b", "via a").await;
+    fleet.wait_for_path("x", "b", "via a").await;
     fleet.internet.heal();
-    timed("it is direct again", fleet.takes("x", "b", "direct")).await;
+    timed("it is direct again", fleet.wait_for_path("x", "b", "direct")).await;
 
-    fleet.internet.renumber("b", "198.51.100.2", "198.51.100.77");
+    fleet.internet.change_address("b", "198.51.100.2", "198.51.100.77");
     timed("a public address changes", fleet.request("x", "on-b")).await;
-    timed("it is direct again", fleet.takes("x", "b", "direct")).await;
-    fleet.internet.renumber("y-gw", "203.0.113.2", "203.0.113.77");
+    timed("it is direct again", fleet.wait_for_path("x", "b", "direct")).await;
+    fleet.internet.change_address("y-gw", "203.0.113.2", "203.0.113.77");
     timed("a router's address changes", fleet.request("x", "on-y")).await;
     assert_eq!(links_lost().await, before, "the links were kept");
 
-    let relay = fleet.takes("x", "y", "via ").await;
+    let relay = fleet.wait_for_path("x", "y", "via ").await;
     fleet.kill(&relay["via ".len()..]);
     timed("the relay is killed", fleet.request("x", "on-y")).await;
-    assert_ne!(fleet.takes("x", "y", "via ").await, relay);
+    assert_ne!(fleet.wait_for_path("x", "y", "via ").await, relay);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nodes_join_an_issuer_behind_nat_also_by_proxy_and_from_another_ip_version() {
-    let _turn = turn_alone().await;
+    let _permit = acquire_all_permits().await;
     let Some(mut internet) = Internet::new("issuer") else { return };
-    internet.home("issuer", "203.0.113.1", Nat::Home);
-    internet.public("hub", &["198.51.100.1", "2001:db8::1"]);
-    internet.home("home", "203.0.113.2", Nat::Home);
-    internet.public("six", &["2001:db8::6"]);
-    internet.office("office", "203.0.113.3", None);
+    internet.add_home_host("issuer", "203.0.113.1", Nat::Home);
+    internet.add_public_host("hub", &["198.51.100.1", "2001:db8::1"]);
+    internet.add_home_host("home", "203.0.113.2", Nat::Home);
+    internet.add_public_host("six", &["2001:db8::6"]);
+    internet.add_office_host("office", "203.0.113.3", None);
     // The hub joins through a forwarded port, which is then closed.
     internet.forward_port("issuer", true);
     let mut fleet = Fleet::init(internet, "issuer", &[]).await;
     let status: orbweave_node::api::types::Status = fleet.node("issuer").get("/v1/status").await;
     fleet.join("hub", &["--peer", &format!("{}@203.0.113.1:8081", status.node)]).await;
-    fleet.all_alive().await;
+    fleet.wait_until_all_alive().await;
     fleet.internet.forward_port("issuer", false);
 
     let settings = fleet.root.path().join("proxy.conf");
@@ -147,53 +150,53 @@ async fn nodes_join_an_issuer_behind_nat_also_by_proxy_and_from_another_ip_versi
     let mut proxy = tokio::process::Command::from(fleet.internet.command("office-gw", "tinyproxy"));
     let _proxy = proxy.arg("-d").arg("-c").arg(&settings).kill_on_drop(true).spawn().unwrap();
     fleet.join("home", &[]).await;
-    timed("two home routers are punched through", fleet.takes("home", "issuer", "direct")).await;
+    timed("two home routers are punched through", fleet.wait_for_path("home", "issuer", "direct")).await;
     fleet.join("six", &[]).await;
     fleet.join_with("office", &[], &[("HTTPS_PROXY", "http://user:secret@10.0.0.1:3128")]).await;
-    fleet.all_alive().await;
-    fleet.takes("six", "issuer", "via hub").await;
-    fleet.takes("office", "hub", "tcp").await;
+    fleet.wait_until_all_alive().await;
+    fleet.wait_for_path("six", "issuer", "via hub").await;
+    fleet.wait_for_path("office", "hub", "tcp").await;
     fleet.run_job_on("office").await;
     fleet.run_job_on("six").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn zones_whose_gateways_are_behind_nat_reach_each_other() {
-    let _turn = turn_alone().await;
+    let _permit = acquire_all_permits().await;
     let Some(mut internet) = Internet::new("zones") else { return };
-    internet.public("hub", &["198.51.100.1"]);
-    internet.home("north", "203.0.113.1", Nat::Symmetric);
-    internet.home("south", "203.0.113.2", Nat::Symmetric);
+    internet.add_public_host("hub", &["198.51.100.1"]);
+    internet.add_home_host("north", "203.0.113.1", Nat::Symmetric);
+    internet.add_home_host("south", "203.0.113.2", Nat::Symmetric);
     let mut fleet = Fleet::init(internet, "hub", &[]).await;
     fleet.join("north", &["--zone", "north"]).await;
     fleet.join("south", &["--zone", "south"]).await;
     fleet.deploy_on("south").await;
     fleet.request("north", "on-south").await;
-    fleet.takes("north", "south", "via hub").await;
+    fleet.wait_for_path("north", "south", "via hub").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_hub_that_does_not_relay_causes_no_duplicates_and_doctor_names_it() {
-    let _turn = turn_alone().await;
+    let _permit = acquire_all_permits().await;
     let Some(mut internet) = Internet::new("no-relay") else { return };
-    internet.public("hub", &["198.51.100.1"]);
-    internet.home("x", "203.0.113.1", Nat::Symmetric);
-    internet.home("y", "203.0.113.2", Nat::Symmetric);
+    internet.add_public_host("hub", &["198.51.100.1"]);
+    internet.add_home_host("x", "203.0.113.1", Nat::Symmetric);
+    internet.add_home_host("y", "203.0.113.2", Nat::Symmetric);
     let mut fleet = Fleet::init(internet, "hub", &["--no-relay"]).await;
     fleet.join("x", &[]).await;
     fleet.join("y", &[]).await;
     for node in ["hub", "x"] {
-        until(&format!("doctor on {node} names the cause"), DEADLINE, async || {
-            fleet.node(node).run(&["doctor"]).await.out.contains("--no-relay").then_some(())
+        wait_for(&format!("doctor on {node} names the cause"), DEADLINE, async || {
+            fleet.node(node).run(&["doctor"]).await.stdout.contains("--no-relay").then_some(())
         })
         .await;
     }
     assert_eq!(fleet.path("x", "y").await, "none");
     fleet.deploy("hello", "hello-http", "replicas: 3").await;
-    // Nothing announces that no duplicate will come: watch for longer than any failover takes.
+    // No event proves that a duplicate will not appear, so watch for longer than any failover takes.
     let started = Instant::now();
     while started.elapsed() < secs(15) {
-        assert_eq!(fleet.running("hello").await.len(), 3);
+        assert_eq!(fleet.replica_nodes("hello").await.len(), 3);
         tokio::time::sleep(secs(1) / 4).await;
     }
 }

@@ -1,6 +1,8 @@
 //! A real node behaves as `docs/schema/openapi.json` describes.
 
-use crate::support::{Mesh, Node, component, manifest, secs, turn, until, web, web_method};
+use crate::support::{
+    Mesh, Node, acquire_permit, component_path, http_request, http_with_method, manifest, secs, wait_for,
+};
 use orbweave_node::api::job::JobView;
 use orbweave_node::api::types::Status;
 use orbweave_node::api::{Client, ClientError};
@@ -11,7 +13,7 @@ const JOB: &str = "hashes";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn responses_and_tokens_match_the_openapi_description() {
-    let _turn = turn().await;
+    let _turn = acquire_permit().await;
     let mesh = Mesh::start(&[("n1", &["--admin-tcp"])]).await;
     let node = &mesh.nodes[0];
     populate(node).await;
@@ -43,11 +45,14 @@ async fn populate(node: &Node) {
     node.set_secret("token", "battery-staple").await;
     let spec = "uses: { keyvalue: { default: mesh } }\nroute: { host: visits.mesh }\n";
     node.deploy(&manifest(SERVICE, "counter", spec)).await;
-    until("a first count", secs(60), async || {
-        web(node.ingress(), "visits.mesh", "/", "").await.ok().filter(|response| response.status == 200)
+    wait_for("a first count", secs(60), async || {
+        http_request(node.ingress(), "visits.mesh", "/", "")
+            .await
+            .ok()
+            .filter(|response| response.status == 200)
     })
     .await;
-    let (program, input) = (component("hash-input"), node.dir.path().join("input"));
+    let (program, input) = (component_path("hash-input"), node.dir.path().join("input"));
     std::fs::write(&input, "one\n").unwrap();
     let (program, input) = (program.to_str().unwrap(), input.to_str().unwrap());
     node.run(&["job", "run", program, "--name", JOB, "--input", input]).await.ok();
@@ -75,7 +80,7 @@ async fn check_token(
 ) {
     let address = status.ports.admin.unwrap();
     let accepted = operation["security"].as_array().unwrap();
-    let anonymous = web_method(address, "localhost", method, path).await.unwrap();
+    let anonymous = http_with_method(address, "localhost", method, path).await.unwrap();
     assert_eq!(anonymous.status == 401, !accepted.is_empty(), "{method} {path}: {}", anonymous.status);
     if accepted.is_empty() {
         return;

@@ -1,15 +1,17 @@
-//! External providers that fail, as an operator sees them.
+//! Tests how failures of external providers are reported to operators.
 
-use crate::support::{Mesh, PASSWORD, Server, manifest, secs, turn, until, web, web_put};
+use crate::support::{
+    Mesh, PASSWORD, Server, acquire_permit, http_put, http_request, manifest, secs, wait_for,
+};
 use serde_json::Value;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 const LOOPBACK: &str = "--allow-network=127.0.0.0/8";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_store_that_is_down_shows_on_every_node_once_and_its_recovery_needs_no_request() {
+async fn store_outage_is_reported_once_on_every_node_and_recovery_is_detected_without_a_request() {
     let Some(mut redis) = Server::redis() else { return };
-    let _turn = turn().await;
+    let _permit = acquire_permit().await;
     let mesh = Mesh::start(&[("n1", &[]), ("n2", &[LOOPBACK, "--label=runs=shop"])]).await;
     let (other, holder) = (&mesh.nodes[0], &mesh.nodes[1]);
     other.set_secret("login", PASSWORD).await;
@@ -18,8 +20,8 @@ async fn a_store_that_is_down_shows_on_every_node_once_and_its_recovery_needs_no
         "placement: {{ requires: [runs=shop] }}\nuses: {{ keyvalue: {{ default: {store} }} }}\nroute: {{ host: shop.mesh }}\n"
     );
     other.deploy(&manifest("shop", "keep-value", &spec)).await;
-    until("a write", secs(60), async || {
-        web_put(holder.ingress(), "shop.mesh", "/k", b"1".to_vec())
+    wait_for("a write", secs(60), async || {
+        http_put(holder.ingress(), "shop.mesh", "/k", b"1".to_vec())
             .await
             .ok()
             .filter(|response| response.status == 200)
@@ -28,21 +30,21 @@ async fn a_store_that_is_down_shows_on_every_node_once_and_its_recovery_needs_no
 
     redis.kill();
     for _ in 0..20 {
-        assert_eq!(web(holder.ingress(), "shop.mesh", "/k", "").await.unwrap().status, 503);
+        assert_eq!(http_request(holder.ingress(), "shop.mesh", "/k", "").await.unwrap().status, 503);
     }
-    let output = async |args: &[&str]| other.run(args).await.out;
+    let output = async |args: &[&str]| other.run(args).await.stdout;
     for args in [&["logs", "shop"][..], &["describe", "shop"], &["doctor"], &["provider", "ls", "shop"]] {
         let parts = ["keyvalue.default", "failing on n2 since 20", "refused"];
-        until(&args.join(" "), secs(30), async || {
+        wait_for(&args.join(" "), secs(30), async || {
             let text = output(args).await;
             parts.iter().all(|part| text.contains(part)).then_some(())
         })
         .await;
     }
-    assert!(holder.run(&["status"]).await.out.contains("has been failing"));
+    assert!(holder.run(&["status"]).await.stdout.contains("has been failing"));
 
     redis.restart();
-    until("the recovery", secs(30), async || {
+    wait_for("the recovery", secs(30), async || {
         output(&["logs", "shop"]).await.contains("no longer fails").then_some(())
     })
     .await;
@@ -53,7 +55,7 @@ async fn a_store_that_is_down_shows_on_every_node_once_and_its_recovery_needs_no
     assert_eq!(events.iter().filter(|event| event.text.contains("has been failing")).count(), 1);
 }
 
-/// An S3 server that can only list the empty bucket `photos`.
+/// Starts a mock S3 server that can only list the empty bucket `photos`, and returns its origin.
 async fn bucket_server() -> String {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let origin = format!("http://{}", listener.local_addr().unwrap());
@@ -73,8 +75,8 @@ async fn bucket_server() -> String {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_nodes_try_a_bucket_before_it_becomes_the_provider() {
-    let _turn = turn().await;
+async fn nodes_check_a_bucket_before_it_becomes_the_provider() {
+    let _permit = acquire_permit().await;
     let mesh = Mesh::start(&[("n1", &[LOOPBACK]), ("n2", &[LOOPBACK])]).await;
     let (node, origin) = (&mesh.nodes[0], bucket_server().await);
     node.set_secret("keys", "KEY:SECRET").await;
@@ -84,7 +86,7 @@ async fn the_nodes_try_a_bucket_before_it_becomes_the_provider() {
         "replicas: each-node\nuses: { blobstore: { objects: mesh } }\n",
     ))
     .await;
-    mesh.settled("shop", 2, &mesh.ids().await, secs(60)).await;
+    mesh.wait_for_replicas("shop", 2, &mesh.ids().await, secs(60)).await;
     let set = async |bucket: &str| {
         node.run(&["provider", "set", "shop", &format!("blobstore={origin}/{bucket}"), "--secret=keys"]).await
     };
@@ -92,6 +94,6 @@ async fn the_nodes_try_a_bucket_before_it_becomes_the_provider() {
     assert!(refused.contains("has no bucket") && refused.contains("stays where it was"), "{refused}");
     assert!(!node.run(&["provider", "ls", "shop"]).await.ok().contains("fotos"));
     let accepted = set("photos").await;
-    assert!(!accepted.err.contains("not tried"), "{}", accepted.err);
+    assert!(!accepted.stderr.contains("not tried"), "{}", accepted.stderr);
     assert!(accepted.ok().contains("/photos"));
 }

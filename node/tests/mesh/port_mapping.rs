@@ -1,14 +1,16 @@
-//! `--port-mapping` against a real router daemon, in network namespaces that have no route to the outside.
-//! Needs root, `ip`, `nft` and `miniupnpd` with its nftables backend.
+//! Tests `--port-mapping` against a real router daemon, in network namespaces that have no route to the
+//! outside. Requires root, `ip`, `nft` and `miniupnpd` with its nftables backend.
 
-use crate::support::{Mesh, Node, secs, turn, until};
+use crate::support::{Mesh, Node, acquire_permit, secs, wait_for};
 use orbweave_node::api::finding::Finding;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
-/// miniupnpd refuses to forward from the ranges that are reserved for documentation.
+/// The router's public address. It is not in a documentation range, because miniupnpd refuses to forward from
+/// those.
 const ROUTER_IP: &str = "11.0.0.1";
-/// A home router: masquerades, and admits only the connections that miniupnpd forwards.
+/// nftables rules for a home router that masquerades, and admits only the connections that miniupnpd
+/// forwards.
 const RULES: &str = "table inet filter {
     chain miniupnpd { }
     chain prerouting_miniupnpd { }
@@ -77,7 +79,7 @@ impl Network {
         command.args(["netns", "exec", &self.names()[1], "miniupnpd", "-d", "-f"]).arg(config);
         command.arg("-P").arg(directory.join("miniupnpd.pid"));
         self.daemon = Some(command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap());
-        until("miniupnpd listens", secs(30), async || {
+        wait_for("miniupnpd listens", secs(30), async || {
             self.on_router(&["ss", "-Hlun"]).unwrap().contains(&format!(":{port} ")).then_some(())
         })
         .await;
@@ -101,11 +103,10 @@ impl Drop for Network {
     }
 }
 
-fn run(words: &[&str]) -> Result<String, String> {
-    let output =
-        Command::new(words[0]).args(&words[1..]).output().map_err(|e| format!("{}: {e}", words[0]))?;
+fn run(args: &[&str]) -> Result<String, String> {
+    let output = Command::new(args[0]).args(&args[1..]).output().map_err(|e| format!("{}: {e}", args[0]))?;
     if !output.status.success() {
-        return Err(format!("{}: {}", words.join(" "), String::from_utf8_lossy(&output.stderr)));
+        return Err(format!("{}: {}", args.join(" "), String::from_utf8_lossy(&output.stderr)));
     }
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
@@ -113,11 +114,11 @@ fn run(words: &[&str]) -> Result<String, String> {
 async fn start(node: &mut Node, namespace: &str, command: &[&str]) {
     let command = node.command(&["ip", "netns", "exec", namespace], command);
     node.spawn_command(command);
-    node.ready().await;
+    node.wait_until_ready().await;
 }
 
 async fn mapping_finding(node: &Node) -> Finding {
-    until("a finding about the port mapping", secs(30), async || {
+    wait_for("a finding about the port mapping", secs(30), async || {
         node.get::<Vec<Finding>>("/v1/doctor")
             .await
             .into_iter()
@@ -126,13 +127,13 @@ async fn mapping_finding(node: &Node) -> Finding {
     .await
 }
 
-async fn a_node_behind_the_router_can_be_joined(name: &str, protocols: &str, port: u16) {
-    let _turn = turn().await;
+async fn check_join_through_router(name: &str, protocols: &str, port: u16) {
+    let _permit = acquire_permit().await;
     let mut network = match Network::new(name) {
         Ok(network) => network,
-        Err(why) => {
+        Err(reason) => {
             return orbweave_golden::skip(&format!(
-                "root, and the Debian packages iproute2, nftables and miniupnpd-nftables ({why})"
+                "root, and the Debian packages iproute2, nftables and miniupnpd-nftables ({reason})"
             ));
         }
     };
@@ -146,13 +147,13 @@ async fn a_node_behind_the_router_can_be_joined(name: &str, protocols: &str, por
 
     network.start_daemon(mesh.root.path(), protocols, port).await;
     start(&mut mesh.nodes[0], &home, &["up"]).await;
-    // Without waiting for the mapping: the ticket does.
+    // There is no need to wait for the mapping, because creating a ticket waits for it.
     let ticket = mesh.ticket(1, secs(600)).await;
     let mapped = mapping_finding(&mesh.nodes[0]).await;
     assert!(!mapped.is_wrong() && mapped.what.contains(ROUTER_IP), "{mapped:?}");
     assert_eq!(network.forwarded_ports(), 2, "UDP and TCP");
     start(&mut mesh.nodes[1], &outside, &["join", &ticket, "--name", "outside"]).await;
-    mesh.all_see_all(secs(30)).await;
+    mesh.wait_until_connected(secs(30)).await;
 
     mesh.nodes[0].run(&["down"]).await.ok();
     assert_eq!(network.forwarded_ports(), 0, "a node that stops removes its mappings");
@@ -160,10 +161,10 @@ async fn a_node_behind_the_router_can_be_joined(name: &str, protocols: &str, por
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn upnp_makes_a_node_behind_a_router_joinable() {
-    a_node_behind_the_router_can_be_joined("upnp", "enable_upnp=yes\nenable_natpmp=no", 1900).await;
+    check_join_through_router("upnp", "enable_upnp=yes\nenable_natpmp=no", 1900).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn pcp_makes_a_node_behind_a_router_joinable() {
-    a_node_behind_the_router_can_be_joined("pcp", "enable_upnp=no\nenable_natpmp=yes", 5351).await;
+    check_join_through_router("pcp", "enable_upnp=no\nenable_natpmp=yes", 5351).await;
 }

@@ -1,8 +1,9 @@
-//! Unused data leaves the disk, needed components stay in the mesh, and damaged ones are fetched again.
+//! Tests that unused data is deleted from disk, that needed components stay in the mesh, and that corrupted
+//! ones are fetched again.
 
 use crate::support::{
-    Mesh, Node, by_night, component, component_bytes, damage, faketime, manifest, secs, turn, until, up_at,
-    web, web_put,
+    Mesh, Node, acquire_permit, component_bytes, component_path, corrupt_file, faketime, http_put,
+    http_request, is_nightly, manifest, secs, up_with_fake_clock, wait_for,
 };
 use orbweave_model::Hash;
 use std::collections::BTreeSet;
@@ -10,12 +11,12 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 const MIB: u64 = 1 << 20;
-/// What a state directory may take beyond 110 % of its live data (docs/NET.md).
+/// Space that a state directory may use in addition to 110 % of its live data (see docs/NET.md).
 const OVERHEAD_BYTES: u64 = 32 * MIB;
 const VALUE_BYTES: u64 = 250_000;
 const STORE: &str = "uses: { keyvalue: { default: { mesh: 1Gi } } }";
 
-/// The disk space of a file or directory, as `du` counts it.
+/// Returns the disk usage of a file or directory, as `du` counts it.
 fn disk_usage(path: &Path) -> u64 {
     let entries = std::fs::read_dir(path).into_iter().flatten().flatten();
     let own = path.symlink_metadata().map_or(0, |metadata| metadata.blocks() * 512);
@@ -37,8 +38,8 @@ fn peak_memory(node: &Node) -> u64 {
     peak.trim_end_matches("kB").trim().parse::<u64>().unwrap() * 1024
 }
 
-/// `hello-http` with a custom section of 1 MiB that differs in each version.
-fn version(number: u8) -> Vec<u8> {
+/// Returns `hello-http` with a 1 MiB custom section that differs in each version.
+fn component_version(number: u8) -> Vec<u8> {
     let mut bytes = component_bytes("hello-http");
     // Section 0, its length in LEB128, and the name "v".
     bytes.extend([0, 0x80, 0x80, 0x40, 1, b'v']);
@@ -48,9 +49,9 @@ fn version(number: u8) -> Vec<u8> {
 
 async fn deploy_version(mesh: &Mesh, number: u8) {
     let file = mesh.root.path().join("version.wasm");
-    std::fs::write(&file, version(number)).unwrap();
+    std::fs::write(&file, component_version(number)).unwrap();
     let manifest = manifest("hello", "hello-http", "route: { host: hello.mesh }")
-        .replace(component("hello-http").to_str().unwrap(), file.to_str().unwrap())
+        .replace(component_path("hello-http").to_str().unwrap(), file.to_str().unwrap())
         .replace("1.0.0", &format!("1.0.{number}"));
     mesh.nodes[0].deploy(&manifest).await;
 }
@@ -65,8 +66,8 @@ async fn deploy_store(node: &Node, name: &str) {
 
 async fn fill(node: &Node, host: &str, keys: u64) {
     for key in 0..keys {
-        until("a write", secs(60), async || {
-            web_put(node.ingress(), host, &format!("/{key}"), value(key))
+        wait_for("a write", secs(60), async || {
+            http_put(node.ingress(), host, &format!("/{key}"), value(key))
                 .await
                 .ok()?
                 .status
@@ -79,8 +80,8 @@ async fn fill(node: &Node, host: &str, keys: u64) {
 
 async fn assert_filled(node: &Node, host: &str, keys: u64) {
     for key in 0..keys {
-        let response = until("a read", secs(60), async || {
-            let response = web(node.ingress(), host, &format!("/{key}"), "").await.ok()?;
+        let response = wait_for("a read", secs(60), async || {
+            let response = http_request(node.ingress(), host, &format!("/{key}"), "").await.ok()?;
             (!response.status.is_server_error()).then_some(response)
         })
         .await;
@@ -91,16 +92,16 @@ async fn assert_filled(node: &Node, host: &str, keys: u64) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn disk_usage_returns_to_the_live_data_after_deploys_jobs_and_a_deleted_store() {
     let Some(faketime) = faketime() else { return };
-    let _turn = turn().await;
+    let _permit = acquire_permit().await;
     let (versions, jobs, deleted_keys, kept_keys) =
-        if by_night() { (100, 200, 2_000, 400) } else { (4, 3, 200, 8) };
+        if is_nightly() { (100, 200, 2_000, 400) } else { (4, 3, 200, 8) };
     let mut mesh = Mesh::start(&[("n1", &["--reclaim-after=3s"])]).await;
     let node = &mesh.nodes[0];
     for (name, keys) in [("deleted", deleted_keys), ("kept", kept_keys)] {
         deploy_store(node, name).await;
         fill(node, &format!("{name}.mesh"), keys).await;
     }
-    let program = component("write-output");
+    let program = component_path("write-output");
     for job in 0..jobs {
         let (name, bytes) = (format!("job-{job}"), (MIB + job).to_string());
         let input = mesh.root.path().join("input");
@@ -118,14 +119,14 @@ async fn disk_usage_returns_to_the_live_data_after_deploys_jobs_and_a_deleted_st
     node.run(&["delete", "deleted", "--data"]).await.ok();
     let stored = kept_keys * VALUE_BYTES;
     // The previous revision is the last one that completed its rollout, so it may be any version.
-    let mut live: Vec<Vec<u8>> = (0..versions).map(version).collect();
-    until("the deletion of old versions", secs(60), async || {
+    let mut live: Vec<Vec<u8>> = (0..versions).map(component_version).collect();
+    wait_for("the deletion of old versions", secs(60), async || {
         live.retain(|bytes| blob_file(node, bytes).exists());
         (live.len() <= 2).then_some(())
     })
     .await;
-    assert!(live.len() == 2 && live[1] == version(versions - 1));
-    until("the compaction", secs(180), async || {
+    assert!(live.len() == 2 && live[1] == component_version(versions - 1));
+    wait_for("the compaction", secs(180), async || {
         (disk_usage(&node.dir.database()) <= stored * 11 / 10 + 24 * MIB).then_some(())
     })
     .await;
@@ -134,15 +135,15 @@ async fn disk_usage_returns_to_the_live_data_after_deploys_jobs_and_a_deleted_st
     // Results expire a day after the deadline.
     let node = &mut mesh.nodes[0];
     node.kill();
-    up_at(node, &faketime, "+2d").await;
+    up_with_fake_clock(node, &faketime, "+2d").await;
     live.push(component_bytes("keep-value"));
     let live_files: BTreeSet<PathBuf> = live.iter().map(|bytes| blob_file(node, bytes)).collect();
-    until("the deletion of expired jobs", secs(60), async || {
+    wait_for("the deletion of expired jobs", secs(60), async || {
         (files_in(&node.dir.blobs().join("data"), "data") == live_files).then_some(())
     })
     .await;
-    // Since the restart the node has needed machine code for the two components that run.
-    until("the cleanup of the cache", secs(60), async || {
+    // Since the restart, the node has needed machine code only for the two running components.
+    wait_for("the cleanup of the cache", secs(60), async || {
         (files_in(&node.cache(), "cwasm").len() == 2).then_some(())
     })
     .await;
@@ -156,8 +157,8 @@ async fn disk_usage_returns_to_the_live_data_after_deploys_jobs_and_a_deleted_st
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_restart_does_not_hold_a_store_in_memory_twice() {
-    let _turn = turn().await;
-    let keys = if by_night() { 1_600 } else { 300 };
+    let _permit = acquire_permit().await;
+    let keys = if is_nightly() { 1_600 } else { 300 };
     let mut mesh = Mesh::start(&[("n1", &[])]).await;
     let node = &mut mesh.nodes[0];
     deploy_store(node, "large").await;
@@ -176,7 +177,7 @@ async fn a_restart_does_not_hold_a_store_in_memory_twice() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_component_outlives_its_origin_and_is_fetched_again_when_damaged() {
-    let _turn = turn().await;
+    let _permit = acquire_permit().await;
     let mut mesh =
         Mesh::start(&[("origin", &[]), ("other", &[]), ("worker", &["--label=role=worker"])]).await;
     let bytes = component_bytes("hello-http");
@@ -189,16 +190,16 @@ async fn a_component_outlives_its_origin_and_is_fetched_again_when_damaged() {
     let spec = "placement: { requires: [role=worker] }\nroute: { host: hello.mesh }";
     std::fs::write(&file, manifest("hello", "hello-http", spec)).unwrap();
     mesh.nodes[0].run(&["deploy", "-f", file.to_str().unwrap()]).await.ok();
-    until("a spare copy", secs(30), async || is_intact(&mesh.nodes[1]).then_some(())).await;
+    wait_for("a spare copy", secs(30), async || is_intact(&mesh.nodes[1]).then_some(())).await;
     mesh.nodes[0].kill();
     let worker = &mut mesh.nodes[2];
     worker.up().await;
-    worker.answers("hello.mesh", secs(60)).await;
+    worker.wait_for_response("hello.mesh", secs(60)).await;
 
     worker.kill();
-    damage(&blob_file(worker, &bytes));
+    corrupt_file(&blob_file(worker, &bytes));
     worker.up().await;
-    worker.answers("hello.mesh", secs(60)).await;
+    worker.wait_for_response("hello.mesh", secs(60)).await;
     assert!(is_intact(worker));
 
     // A spare copy is repaired too, although nothing runs it.
@@ -206,5 +207,5 @@ async fn a_component_outlives_its_origin_and_is_fetched_again_when_damaged() {
     other.kill();
     std::fs::remove_file(blob_file(other, &bytes)).unwrap();
     other.up().await;
-    until("the repair of the spare copy", secs(60), async || is_intact(other).then_some(())).await;
+    wait_for("the repair of the spare copy", secs(60), async || is_intact(other).then_some(())).await;
 }

@@ -1,7 +1,9 @@
-//! Components that come from a registry, and programs that are no components yet. The registry is
-//! Debian's `docker-registry`, on loopback.
+//! Tests components from an OCI registry, and core modules that must be adapted into components. The registry
+//! is Debian's `docker-registry`, on loopback.
 
-use crate::support::{Mesh, Node, ORBWEAVE, Said, component, manifest, secs, turn, until};
+use crate::support::{
+    CommandOutput, Mesh, Node, ORBWEAVE, acquire_permit, component_path, manifest, secs, wait_for,
+};
 use serde_json::{Value, json};
 use std::net::TcpListener;
 use std::os::unix::fs::PermissionsExt;
@@ -9,46 +11,47 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-/// `ada` with the password `correct horse`, as `htpasswd -B` writes it.
+/// An htpasswd file for the user `ada` with the password `correct horse`, as `htpasswd -B` writes it.
 const PASSWORDS: &str = "ada:$2b$04$b3zYxdxiciNy1VJ9H0ltOOWLe4h02RuPiA.vRTz3HbkLLzAIFS6ba\n";
 const PASSWORD: &str = "correct horse";
 
-/// A registry with a folder of its own; gone with this value.
+/// A registry process with its own directory. It is killed on drop.
 struct Registry {
     process: Child,
     host: String,
 }
 
 impl Registry {
-    /// None where it is not installed; there nothing is tested, except in CI, which must have it.
-    async fn start(folder: &Path, passwords: Option<&str>) -> Option<Self> {
-        Self::start_with(folder, passwords, Value::Null).await
+    /// Starts a registry. If `docker-registry` is not installed, panics in CI and otherwise returns `None` to
+    /// skip the test.
+    async fn start(dir: &Path, passwords: Option<&str>) -> Option<Self> {
+        Self::start_with(dir, passwords, Value::Null).await
     }
 
-    async fn start_with(folder: &Path, passwords: Option<&str>, tls: Value) -> Option<Self> {
+    async fn start_with(dir: &Path, passwords: Option<&str>, tls: Value) -> Option<Self> {
         let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
         let host = format!("127.0.0.1:{port}");
-        std::fs::create_dir_all(folder).unwrap();
+        std::fs::create_dir_all(dir).unwrap();
         let auth = passwords.map(|passwords| {
-            std::fs::write(folder.join("passwords"), passwords).unwrap();
-            json!({ "htpasswd": { "realm": "test", "path": folder.join("passwords") } })
+            std::fs::write(dir.join("passwords"), passwords).unwrap();
+            json!({ "htpasswd": { "realm": "test", "path": dir.join("passwords") } })
         });
         let config = json!({
             "version": 0.1,
-            "storage": { "filesystem": { "rootdirectory": folder.join("images") } },
+            "storage": { "filesystem": { "rootdirectory": dir.join("images") } },
             "http": { "addr": host, "tls": tls },
             "auth": auth,
         });
-        let file = folder.join("config.yml");
+        let file = dir.join("config.yml");
         std::fs::write(&file, config.to_string()).unwrap();
-        let log = std::fs::File::create(folder.join("log")).unwrap();
+        let log = std::fs::File::create(dir.join("log")).unwrap();
         let mut command = Command::new("docker-registry");
         command.arg("serve").arg(&file).stdout(Stdio::null()).stderr(log);
         let process =
             orbweave_golden::require_program("docker-registry").then(|| command.spawn().unwrap())?;
         let registry = Self { process, host };
         let address: std::net::SocketAddr = registry.host.parse().unwrap();
-        until("an answer of the registry", secs(20), async || {
+        wait_for("an answer of the registry", secs(20), async || {
             tokio::net::TcpStream::connect(address).await.ok().map(drop)
         })
         .await;
@@ -63,98 +66,104 @@ impl Drop for Registry {
     }
 }
 
-/// Writes a manifest whose component is what `named` says.
-fn manifest_of(mesh: &Mesh, guest: &str, named: &str, spec: &str) -> String {
-    let text = manifest("hello", guest, spec).replace(component(guest).to_str().unwrap(), named);
+/// Writes a manifest whose component is `reference`, and returns its path.
+fn write_manifest(mesh: &Mesh, guest: &str, reference: &str, spec: &str) -> String {
+    let text = manifest("hello", guest, spec).replace(component_path(guest).to_str().unwrap(), reference);
     let file = mesh.root.path().join("hello.yaml");
     std::fs::write(&file, text).unwrap();
     file.to_str().unwrap().to_owned()
 }
 
-fn path(guest: &str) -> String {
-    component(guest).to_str().unwrap().to_owned()
+fn guest_path(guest: &str) -> String {
+    component_path(guest).to_str().unwrap().to_owned()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_component_comes_from_a_registry_once_and_then_from_the_mesh() {
-    let _turn = turn().await;
+async fn component_is_pulled_from_a_registry_once_and_then_fetched_from_the_mesh() {
+    let _permit = acquire_permit().await;
     let mut mesh = Mesh::prepare(&[("n1", &[]), ("n2", &[])]);
     let Some(registry) = Registry::start(&mesh.root.path().join("registry"), None).await else { return };
-    mesh.found().await;
+    mesh.init().await;
     let node = &mesh.nodes[0];
     let tagged = format!("{}/team/hello:1.0", registry.host);
 
-    let pushed: Value = node.run(&["push", &path("hello-http"), &tagged, "-o", "json"]).await.json();
+    let pushed: Value = node.run(&["push", &guest_path("hello-http"), &tagged, "-o", "json"]).await.json();
     let digest = pushed["digest"].as_str().unwrap().to_owned();
     assert_eq!(pushed["reference"], tagged);
-    let again = node.run(&["push", &path("hello-http"), &tagged]).await.ok();
+    let again = node.run(&["push", &guest_path("hello-http"), &tagged]).await.ok();
     assert_eq!(again, format!("Pushed {}/team/hello@{digest}\n", registry.host), "nothing has changed");
 
     let spec = "replicas: each-node\nroute: { host: hello.mesh }\n";
-    let by_tag = manifest_of(&mesh, "hello-http", &tagged, spec);
-    let said = node.run(&["deploy", "-f", &by_tag, "--wait"]).await;
-    assert!(said.err.contains(&format!("{tagged} is {digest}")), "{}", said.err);
-    assert!(said.ok().contains("Deployed hello, generation 1"));
-    let by_digest = manifest_of(&mesh, "hello-http", &format!("{}/team/hello@{digest}", registry.host), spec);
+    let by_tag = write_manifest(&mesh, "hello-http", &tagged, spec);
+    let output = node.run(&["deploy", "-f", &by_tag, "--wait"]).await;
+    assert!(output.stderr.contains(&format!("{tagged} is {digest}")), "{}", output.stderr);
+    assert!(output.ok().contains("Deployed hello, generation 1"));
+    let by_digest =
+        write_manifest(&mesh, "hello-http", &format!("{}/team/hello@{digest}", registry.host), spec);
     assert!(node.run(&["deploy", "-f", &by_digest]).await.ok().contains("hello is unchanged, generation 1"));
 
-    let unknown = manifest_of(&mesh, "hello-http", &tagged.replace(":1.0", ":2.0"), spec);
-    let said = node.run(&["deploy", "-f", &unknown]).await.failed();
-    assert!(said.contains("there is no ") && said.contains("it has the tags 1.0"), "{said}");
+    let unknown = write_manifest(&mesh, "hello-http", &tagged.replace(":1.0", ":2.0"), spec);
+    let output = node.run(&["deploy", "-f", &unknown]).await.failed();
+    assert!(output.contains("there is no ") && output.contains("it has the tags 1.0"), "{output}");
 
     drop(registry);
-    let said = node.run(&["deploy", "-f", &by_tag]).await.failed();
-    assert!(said.contains("cannot be asked") && said.contains("refused"), "{said}");
+    let output = node.run(&["deploy", "-f", &by_tag]).await.failed();
+    assert!(output.contains("cannot be asked") && output.contains("refused"), "{output}");
     let ticket = mesh.ticket(1, secs(600)).await;
     mesh.nodes[1].spawn(&["join", &ticket, "--name", "n2"]);
-    mesh.nodes[1].ready().await;
+    mesh.nodes[1].wait_until_ready().await;
     let later = mesh.ids().await[1];
-    until("the node that came later runs it", secs(60), async || {
+    wait_for("the node that came later runs it", secs(60), async || {
         mesh.nodes[1].holders("hello").await.contains(&later).then_some(())
     })
     .await;
 }
 
-/// A command with Docker's configuration in `folder`, and with that folder's programs.
-async fn run_with(node: &Node, folder: &Path, configuration: &Value, args: &[&str]) -> Said {
-    std::fs::write(folder.join("config.json"), configuration.to_string()).unwrap();
-    let programs = format!("{}:{}", folder.display(), std::env::var("PATH").unwrap_or_default());
+/// Runs a command with its Docker configuration in `dir`, and with `dir` prepended to the PATH.
+async fn run_with_docker_config(
+    node: &Node,
+    dir: &Path,
+    configuration: &Value,
+    args: &[&str],
+) -> CommandOutput {
+    std::fs::write(dir.join("config.json"), configuration.to_string()).unwrap();
+    let search_path = format!("{}:{}", dir.display(), std::env::var("PATH").unwrap_or_default());
     let mut command = tokio::process::Command::new(ORBWEAVE);
-    command.arg("--dir").arg(node.dir.path()).args(args).env("DOCKER_CONFIG", folder).env("PATH", programs);
+    command.arg("--dir").arg(node.dir.path()).args(args).env("DOCKER_CONFIG", dir).env("PATH", search_path);
     let output = command.stdin(Stdio::null()).output().await.unwrap();
     let text = |bytes: Vec<u8>| String::from_utf8(bytes).unwrap();
-    Said { code: output.status.code(), out: text(output.stdout), err: text(output.stderr) }
+    CommandOutput { code: output.status.code(), stdout: text(output.stdout), stderr: text(output.stderr) }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_registry_with_passwords_takes_those_of_docker_and_nobody_sees_them() {
-    let _turn = turn().await;
+async fn registry_login_uses_docker_credentials_without_printing_them() {
+    let _permit = acquire_permit().await;
     let mesh = Mesh::prepare(&[("n1", &[])]);
     let node = &mesh.nodes[0];
     let Some(registry) = Registry::start(&mesh.root.path().join("registry"), Some(PASSWORDS)).await else {
         return;
     };
-    let folder = mesh.root.path().join("docker");
-    std::fs::create_dir(&folder).unwrap();
-    let helper = folder.join("docker-credential-test");
-    let answer = json!({ "ServerURL": registry.host, "Username": "ada", "Secret": PASSWORD });
-    std::fs::write(&helper, format!("#!/bin/sh\ncat >/dev/null\necho '{answer}'\n")).unwrap();
+    let dir = mesh.root.path().join("docker");
+    std::fs::create_dir(&dir).unwrap();
+    let helper = dir.join("docker-credential-test");
+    let credentials = json!({ "ServerURL": registry.host, "Username": "ada", "Secret": PASSWORD });
+    std::fs::write(&helper, format!("#!/bin/sh\ncat >/dev/null\necho '{credentials}'\n")).unwrap();
     std::fs::set_permissions(&helper, std::fs::Permissions::from_mode(0o700)).unwrap();
 
-    let (program, reference) = (path("hash-input"), format!("{}/hash:1", registry.host));
+    let (program, reference) = (guest_path("hash-input"), format!("{}/hash:1", registry.host));
     let push = ["push", &program, &reference];
     let auth = |password: &str| {
         let auth = data_encoding::BASE64.encode(format!("ada:{password}").as_bytes());
         json!({ "auths": { &registry.host: { "auth": auth } } })
     };
-    let said = run_with(node, &folder, &json!({}), &push).await.failed();
-    assert!(said.contains(&format!("docker login {}", registry.host)), "{said}");
-    let said = run_with(node, &folder, &auth("wrong battery"), &push).await.failed();
-    assert!(said.contains("were not enough") && !said.contains("wrong battery"), "{said}");
+    let output = run_with_docker_config(node, &dir, &json!({}), &push).await.failed();
+    assert!(output.contains(&format!("docker login {}", registry.host)), "{output}");
+    let output = run_with_docker_config(node, &dir, &auth("wrong battery"), &push).await.failed();
+    assert!(output.contains("were not enough") && !output.contains("wrong battery"), "{output}");
     for configuration in [auth(PASSWORD), json!({ "credHelpers": { &registry.host: "test" } })] {
-        let said = run_with(node, &folder, &configuration, &push).await;
-        assert!(!said.err.contains(PASSWORD) && !said.out.contains(PASSWORD));
-        assert!(said.ok().starts_with("Pushed "));
+        let output = run_with_docker_config(node, &dir, &configuration, &push).await;
+        assert!(!output.stderr.contains(PASSWORD) && !output.stdout.contains(PASSWORD));
+        assert!(output.ok().starts_with("Pushed "));
     }
 }
 
@@ -174,7 +183,7 @@ async fn a_registry_on_localhost_may_use_tls_and_podmans_login() {
     std::fs::create_dir(root.join("containers")).unwrap();
     std::fs::write(root.join("containers/auth.json"), logins.to_string()).unwrap();
     let mut push = tokio::process::Command::new(ORBWEAVE);
-    push.args(["push", &path("hello-http"), &format!("{host}/team/hello:1")])
+    push.args(["push", &guest_path("hello-http"), &format!("{host}/team/hello:1")])
         .env_remove("REGISTRY_AUTH_FILE");
     push.env("DOCKER_CONFIG", root)
         .env("XDG_RUNTIME_DIR", root)
@@ -184,17 +193,17 @@ async fn a_registry_on_localhost_may_use_tls_and_podmans_login() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_upload_may_take_longer_than_the_timeout_for_silence() {
+async fn upload_may_take_longer_than_the_idle_timeout() {
     let mesh = Mesh::prepare(&[("n1", &[])]);
     let Some(registry) = Registry::start(&mesh.root.path().join("registry"), None).await else { return };
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let (reference, target) = (format!("{}/slow:1", listener.local_addr().unwrap()), registry.host.clone());
-    let component = path("hello-http");
-    // At this rate the component takes 35 s.
+    let component = guest_path("hello-http");
+    // At this rate, uploading the component takes 35 s.
     let chunk_bytes = std::fs::metadata(&component).unwrap().len() as usize / 350;
     tokio::spawn(async move {
-        while let Ok((near, _)) = listener.accept().await {
-            let (mut from_client, mut to_client) = near.into_split();
+        while let Ok((client, _)) = listener.accept().await {
+            let (mut from_client, mut to_client) = client.into_split();
             let (mut from_server, mut to_server) =
                 tokio::net::TcpStream::connect(&target).await.unwrap().into_split();
             tokio::spawn(async move { tokio::io::copy(&mut from_server, &mut to_client).await });
@@ -208,28 +217,32 @@ async fn an_upload_may_take_longer_than_the_timeout_for_silence() {
         }
     });
     let pushed = mesh.nodes[0].run(&["push", &component, &reference]).await;
-    assert!(!pushed.err.contains("retrying"), "{}", pushed.err);
+    assert!(!pushed.stderr.contains("retrying"), "{}", pushed.stderr);
     assert!(pushed.ok().starts_with("Pushed "));
 }
 
-/// A program of C's as its compiler made it, and one that is older than what it was made for.
+/// Runs an unmodified C program, and a program built for the older `wasi_unstable` snapshot.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_program_for_preview_1_runs_as_it_is() {
-    let _turn = turn().await;
+async fn preview_1_program_runs_unmodified() {
+    let _permit = acquire_permit().await;
     let mesh = Mesh::start(&[("n1", &[])]).await;
     let node = &mesh.nodes[0];
-    let (count, lines) = (path("word-count"), mesh.root.path().join("lines"));
+    let (count, lines) = (guest_path("word-count"), mesh.root.path().join("lines"));
     std::fs::write(&lines, "one two\nthree\n").unwrap();
     let lines = lines.to_str().unwrap();
-    let said =
+    let output =
         node.run(&["job", "run", &count, "--name", "words", "--lines", lines, "--", "--sleep", "20"]).await;
-    assert!(said.err.contains("word-count.wasm is a program for WASI preview 1: adapted"), "{}", said.err);
-    assert_eq!(said.ok(), "1 2 8 words\n1 1 6 words\n");
-    let said = node.run(&["job", "run", &count, "--", "--exit", "3"]).await.failed();
-    assert!(said.contains("1 of 1 tasks"), "{said}");
-    assert_eq!(node.run(&["job", "run", &path("unstable-snapshot")]).await.ok(), "ok\n");
+    assert!(
+        output.stderr.contains("word-count.wasm is a program for WASI preview 1: adapted"),
+        "{}",
+        output.stderr
+    );
+    assert_eq!(output.ok(), "1 2 8 words\n1 1 6 words\n");
+    let output = node.run(&["job", "run", &count, "--", "--exit", "3"]).await.failed();
+    assert!(output.contains("1 of 1 tasks"), "{output}");
+    assert_eq!(node.run(&["job", "run", &guest_path("unstable-snapshot")]).await.ok(), "ok\n");
 
-    // What is signed is what runs, and is the same each time.
+    // The release covers the adapted component, and the adaptation is deterministic.
     let releases: [PathBuf; 2] = ["one", "two"].map(|name| mesh.root.path().join(name));
     for release in &releases {
         let release = release.to_str().unwrap();
@@ -242,7 +255,7 @@ async fn a_program_for_preview_1_runs_as_it_is() {
     assert_eq!((one.blake3, one.size), (two.blake3, two.size));
     assert!(one.exports.iter().any(|export| export.starts_with("wasi:cli/run@0.2.")), "{:?}", one.exports);
 
-    let file = manifest_of(&mesh, "word-count", &count, "replicas: 1\n");
-    let said = node.run(&["deploy", "-f", &file]).await.failed();
-    assert!(said.contains(" job run ") && !said.contains("Signed"), "{said}");
+    let file = write_manifest(&mesh, "word-count", &count, "replicas: 1\n");
+    let output = node.run(&["deploy", "-f", &file]).await.failed();
+    assert!(output.contains(" job run ") && !output.contains("Signed"), "{output}");
 }

@@ -1,8 +1,10 @@
-//! What released versions stored opens whole, and their nodes work in one mesh with new ones.
-//! `tests/released` has the state directories of three nodes of each; their keys guard nothing.
+//! Tests compatibility with released versions: their stored data is fully readable, and their nodes work in
+//! one mesh with new nodes. `tests/released` has the state directories of three nodes for each version. The
+//! keys in them protect nothing.
 
 use crate::support::{
-    CHANGE_TIMEOUT, Fleet, Mesh, Node, faketime, manifest, now_ms, secs, turn, turn_alone, until, up_at, web,
+    CHANGE_TIMEOUT, Fleet, Mesh, Node, acquire_all_permits, acquire_permit, faketime, http_request, manifest,
+    now_ms, secs, up_with_fake_clock, wait_for,
 };
 use orbweave_node::api::job::{JobState, JobView};
 use orbweave_node::api::types::QuotaView;
@@ -11,42 +13,46 @@ use std::process::Command;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Soon after the directories were written: releases and jobs last for a time.
-const WRITTEN: &str = "@2026-12-21 04:00:00";
+/// A time shortly after the state directories were written. The clock is set to it because releases and jobs
+/// expire.
+const FIXTURE_TIME: &str = "@2026-12-21 04:00:00";
 const FOUNDER: &str = "2d5ee6cdca83287a6973974603e35c62db58acc5815f78699058bcc1067f68c4";
 
-/// How long released nodes and new ones are tried together, in each role.
-const MIXED: Duration = secs(300);
+/// Duration of each mixed-version run.
+const MIXED_RUN_DURATION: Duration = secs(300);
 
 fn unpack(archive: &str, to: &Path) {
     let archive = format!("{}/tests/released/{archive}", env!("CARGO_MANIFEST_DIR"));
-    let done = Command::new("tar").arg("-xf").arg(archive).arg("-C").arg(to).status().unwrap();
-    assert!(done.success(), "tar: {done}");
+    let status = Command::new("tar").arg("-xf").arg(archive).arg("-C").arg(to).status().unwrap();
+    assert!(status.success(), "tar: {status}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_the_first_release_stored_opens_whole() {
+async fn state_of_the_first_release_is_fully_readable() {
     let Some(faketime) = faketime() else { return };
-    let _turn = turn().await;
+    let _permit = acquire_permit().await;
     let mut mesh = Mesh::prepare(&[("a", &[]), ("b", &[]), ("c", &[])]);
     unpack("051bea8.tar.gz", mesh.root.path());
-    // They have new ports.
+    // The nodes have new ports, so the others need the founder's address.
     let founder = format!("--peer={FOUNDER}@127.0.0.1:{}", mesh.nodes[0].port + 1);
     for node in &mut mesh.nodes {
         if node.name != "a" {
             node.flags.push(founder.clone());
         }
-        up_at(node, &faketime, WRITTEN).await;
+        up_with_fake_clock(node, &faketime, FIXTURE_TIME).await;
     }
-    mesh.all_see_all(secs(60)).await;
+    mesh.wait_until_connected(secs(60)).await;
     let ids = mesh.ids().await;
     let services = [("counter", 1), ("greeter", 2), ("hello", 2), ("welcome-greeter", 2), ("welcome-web", 2)];
     for (service, replicas) in services {
-        mesh.settled(service, replicas, &ids, secs(120)).await;
+        mesh.wait_for_replicas(service, replicas, &ids, secs(120)).await;
     }
     let node = &mesh.nodes[0];
-    assert_eq!(node.answers("counter.mesh", secs(30)).await.trim(), "6", "it had counted to 5");
-    assert!(node.answers("welcome.mesh", secs(30)).await.starts_with("Hello"), "one calls the other");
+    assert_eq!(node.wait_for_response("counter.mesh", secs(30)).await.trim(), "6", "it had counted to 5");
+    assert!(
+        node.wait_for_response("welcome.mesh", secs(30)).await.starts_with("Hello"),
+        "one calls the other"
+    );
 
     let jobs: Vec<JobView> = node.run(&["job", "ls", "-o", "json"]).await.json();
     let mut jobs: Vec<_> = jobs.iter().map(|job| (job.name.as_str(), job.state, job.tasks_ran)).collect();
@@ -59,14 +65,15 @@ async fn what_the_first_release_stored_opens_whole() {
     assert!(matches!(cordoned[..], [line] if line.starts_with("c ")), "{nodes}");
 }
 
-/// Two nodes of a released program, two of this one; the founder is the first.
-async fn mixed(released: &Path, old_ones: [usize; 2]) {
+/// Runs a mesh of two released nodes, at the indices `old_indices`, and two current nodes. Node 0 is the
+/// founder.
+async fn run_mixed_mesh(released: &Path, old_indices: [usize; 2]) {
     let mut mesh = Mesh::prepare(&[("n0", &[]), ("n1", &[]), ("n2", &[]), ("n3", &[])]);
-    for old in old_ones {
+    for old in old_indices {
         mesh.nodes[old].program = released.to_owned();
     }
-    mesh.found_and_join().await;
-    // People work on each of them.
+    mesh.init_and_join().await;
+    // Copy the keys so that commands can run on every node.
     for key in ["operator.key", "publisher.key"] {
         for node in &mesh.nodes[1..] {
             std::fs::copy(mesh.nodes[0].dir.path().join(key), node.dir.path().join(key)).unwrap();
@@ -75,29 +82,34 @@ async fn mixed(released: &Path, old_ones: [usize; 2]) {
     let ids = mesh.ids().await;
     let exclusive = "partition: { class: exclusive, lease: 2s }\nroute: { host: counter.mesh }\n";
     mesh.nodes[0].deploy(&manifest("counter", "counter", exclusive)).await;
-    let begun = Instant::now();
+    let started = Instant::now();
     let (mut round, mut counted) = (0, 0);
-    while begun.elapsed() < MIXED {
-        // Each node deploys, scales, and is killed, in turn.
-        let (asked, killed) = (round % 4, (round + 1) % 4);
+    while started.elapsed() < MIXED_RUN_DURATION {
+        // The nodes take turns deploying, scaling and being killed.
+        let (deployer, killed) = (round % 4, (round + 1) % 4);
         let replicas = 2 + round % 3;
         let spec = format!("replicas: {replicas}\nroute: {{ host: hello.mesh }}\n");
         let hello = manifest("hello", "hello-http", &spec).replace("1.0.0", &format!("1.0.{round}"));
-        mesh.nodes[asked].deploy(&hello).await;
-        mesh.settled("hello", replicas, &ids, secs(60)).await;
-        mesh.nodes[(asked + 2) % 4].run(&["scale", "hello", "3"]).await.ok();
-        mesh.settled("hello", 3, &ids, secs(60)).await;
-        let count = mesh.nodes[asked].answers("counter.mesh", secs(60)).await.trim().parse::<u64>().unwrap();
+        mesh.nodes[deployer].deploy(&hello).await;
+        mesh.wait_for_replicas("hello", replicas, &ids, secs(60)).await;
+        mesh.nodes[(deployer + 2) % 4].run(&["scale", "hello", "3"]).await.ok();
+        mesh.wait_for_replicas("hello", 3, &ids, secs(60)).await;
+        let count = mesh.nodes[deployer]
+            .wait_for_response("counter.mesh", secs(60))
+            .await
+            .trim()
+            .parse::<u64>()
+            .unwrap();
         assert!(count > counted, "round {round}: {count} after {counted}");
         counted = count;
 
         mesh.nodes[killed].kill();
         let others: Vec<_> = ids.iter().copied().filter(|id| *id != ids[killed]).collect();
-        mesh.settled("hello", 3, &others, secs(60)).await;
-        mesh.settled("counter", 1, &others, secs(60)).await;
+        mesh.wait_for_replicas("hello", 3, &others, secs(60)).await;
+        mesh.wait_for_replicas("counter", 1, &others, secs(60)).await;
         mesh.nodes[killed].up().await;
-        mesh.all_see_all(secs(60)).await;
-        until("all agree on what runs", secs(60), async || {
+        mesh.wait_until_connected(secs(60)).await;
+        wait_for("all agree on what runs", secs(60), async || {
             let seen = [&mesh.nodes[0], &mesh.nodes[1], &mesh.nodes[2], &mesh.nodes[3]];
             let mut holders = Vec::new();
             for node in seen {
@@ -117,18 +129,18 @@ async fn mixed(released: &Path, old_ones: [usize; 2]) {
 #[ignore = "needs the program of a release in ORBWEAVE_RELEASED; .ci/night builds it"]
 async fn new_nodes_work_in_one_mesh_with_released_ones() {
     let released = crate::support::released_program();
-    let _turn = turn_alone().await;
-    mixed(&released, [0, 2]).await;
-    mixed(&released, [1, 3]).await;
+    let _permit = acquire_all_permits().await;
+    run_mixed_mesh(&released, [0, 2]).await;
+    run_mixed_mesh(&released, [1, 3]).await;
 }
 
 /// The 414e7c5 directories were written shortly before this time, in seconds since 1970.
-const WRITTEN_414: i64 = 1_798_243_200;
+const FIXTURE_TIME_414: i64 = 1_798_243_200;
 const FOUNDER_414: &str = "273ffa05f9fda71b8885db28686f146699e0fe38520b4ba044c6f280884c9712";
 
-async fn text(node: &Node, host: &str, path: &str) -> (u16, String) {
-    until(&format!("{host}{path}"), CHANGE_TIMEOUT, async || {
-        let response = web(node.ingress(), host, path, "").await.ok()?;
+async fn get_text(node: &Node, host: &str, path: &str) -> (u16, String) {
+    wait_for(&format!("{host}{path}"), CHANGE_TIMEOUT, async || {
+        let response = http_request(node.ingress(), host, path, "").await.ok()?;
         (!response.status.is_server_error()).then(|| (response.status.as_u16(), response.text()))
     })
     .await
@@ -137,35 +149,39 @@ async fn text(node: &Node, host: &str, path: &str) -> (u16, String) {
 /// Checks the contents of the 414e7c5 directories. The counters must continue with `next`.
 async fn assert_contents_of_414(node: &Node, next: u32) {
     for counter in ["visits.mesh", "counter.mesh"] {
-        assert_eq!(node.answers(counter, CHANGE_TIMEOUT).await.trim(), next.to_string(), "{counter}");
+        assert_eq!(
+            node.wait_for_response(counter, CHANGE_TIMEOUT).await.trim(),
+            next.to_string(),
+            "{counter}"
+        );
     }
     for n in 1..200 {
-        assert_eq!(text(node, "values.mesh", &format!("/k{n}")).await, (200, format!("v{n}")));
+        assert_eq!(get_text(node, "values.mesh", &format!("/k{n}")).await, (200, format!("v{n}")));
     }
-    assert_eq!(text(node, "values.mesh", "/k200").await.0, 404, "it was deleted");
+    assert_eq!(get_text(node, "values.mesh", "/k200").await.0, 404, "it was deleted");
     for n in 1..=3 {
         let expected: String = (1..=n * 20_000).map(|line| format!("{line}\n")).collect();
-        assert!(text(node, "objects.mesh", &format!("/o{n}")).await == (200, expected), "o{n}");
+        assert!(get_text(node, "objects.mesh", &format!("/o{n}")).await == (200, expected), "o{n}");
     }
-    assert_eq!(text(node, "config.mesh", "/api-token").await.1.trim(), "sesame-414");
+    assert_eq!(get_text(node, "config.mesh", "/api-token").await.1.trim(), "sesame-414");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_stores_of_414e7c5_open_whole_and_heal() {
+async fn stores_of_414e7c5_are_fully_readable_and_survive_replacing_their_voters() {
     let Some(faketime) = faketime() else { return };
-    let _turn = turn().await;
+    let _permit = acquire_permit().await;
     let mut fleet = Fleet { mesh: Mesh::prepare(&[("a", &[]), ("b", &[]), ("c", &[])]) };
     unpack("414e7c5.tar.xz", fleet.mesh.root.path());
-    let clock = (faketime, WRITTEN_414 - (now_ms() / 1_000) as i64);
+    let clock = (faketime, FIXTURE_TIME_414 - (now_ms() / 1_000) as i64);
     let founder = format!("--peer={FOUNDER_414}@127.0.0.1:{}", fleet["a"].port + 1);
     for node in &mut fleet.mesh.nodes {
-        // It names the founder's former port, which may belong to another program now.
+        // The peers file has the founder's former port, which another program may be using.
         let _ = std::fs::remove_file(node.dir.peers());
         node.flags.extend((node.name != "a").then(|| founder.clone()));
         node.clock = Some(clock.clone());
         node.up().await;
     }
-    fleet.mesh.all_see_all(secs(60)).await;
+    fleet.mesh.wait_until_connected(secs(60)).await;
     assert_contents_of_414(&fleet["a"], 6).await;
     let jobs: Vec<JobView> = fleet["a"].run(&["job", "ls", "-o", "json"]).await.json();
     assert!(jobs.iter().any(|job| job.name.as_str() == "kept-job" && job.state == JobState::Succeeded));
@@ -176,7 +192,7 @@ async fn the_stores_of_414e7c5_open_whole_and_heal() {
         fleet.destroy(old);
     }
     for group in ["values", "objects", "visits", "counter"] {
-        assert_eq!(fleet.three_copies(group).await, ["a", "d", "e"]);
+        assert_eq!(fleet.wait_for_three_copies(group).await, ["a", "d", "e"]);
     }
     fleet["e"].run(&["drain", "a", "--wait", "--timeout", "2m"]).await.ok();
     fleet.destroy("a");
@@ -185,30 +201,32 @@ async fn the_stores_of_414e7c5_open_whole_and_heal() {
     assert!(queues.concat().contains("orders.new"), "the waiting message was handed over: {queues:?}");
 }
 
-/// `ORBWEAVE_RELEASED` names the program of 414e7c5.
+/// `ORBWEAVE_RELEASED` must be the path of the 414e7c5 binary.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs the program of a release in ORBWEAVE_RELEASED; .ci/night builds it"]
-async fn voters_of_a_release_are_reported_as_too_old_and_replaced_by_hand() {
+async fn voters_on_an_old_version_are_reported_and_can_be_replaced_manually() {
     let released = crate::support::released_program();
-    let _turn = turn().await;
+    let _permit = acquire_permit().await;
     let mut fleet = Fleet { mesh: Mesh::prepare(&[("new", &[]), ("old1", &[]), ("old2", &[])]) };
     fleet["old1"].program.clone_from(&released);
     fleet["old2"].program = released;
-    fleet.mesh.found_and_join().await;
+    fleet.mesh.init_and_join().await;
     let spec = "partition: { class: exclusive, lease: 2s }\nroute: { host: counter.mesh }\n";
     fleet["new"].deploy(&manifest("counter", "counter", spec)).await;
-    let before: u64 = fleet["new"].answers("counter.mesh", CHANGE_TIMEOUT).await.trim().parse().unwrap();
-    until("doctor names the old voters", CHANGE_TIMEOUT, async || {
-        let report = fleet["new"].run(&["doctor"]).await.out;
+    let before: u64 =
+        fleet["new"].wait_for_response("counter.mesh", CHANGE_TIMEOUT).await.trim().parse().unwrap();
+    wait_for("doctor names the old voters", CHANGE_TIMEOUT, async || {
+        let report = fleet["new"].run(&["doctor"]).await.stdout;
         report.lines().any(|line| line.contains("too old") && line.contains("old1")).then_some(())
     })
     .await;
     fleet.join("spare", &[]).await;
     let drained = fleet.drain("old1", &[]).await;
-    assert!(drained.err.contains("--replace"), "{}", drained.err);
+    assert!(drained.stderr.contains("--replace"), "{}", drained.stderr);
     drained.ok();
     fleet["new"].run(&["voters", "counter", "--replace", "--wait"]).await.ok();
-    assert_eq!(fleet.three_copies("counter").await, ["new", "old2", "spare"]);
-    let after: u64 = fleet["new"].answers("counter.mesh", CHANGE_TIMEOUT).await.trim().parse().unwrap();
+    assert_eq!(fleet.wait_for_three_copies("counter").await, ["new", "old2", "spare"]);
+    let after: u64 =
+        fleet["new"].wait_for_response("counter.mesh", CHANGE_TIMEOUT).await.trim().parse().unwrap();
     assert!(after > before);
 }

@@ -1,7 +1,8 @@
-//! Stored data survives growing, draining, replacing and losing machines.
+//! Tests that stored data survives adding, draining, replacing and losing machines.
 
 use crate::support::{
-    CHANGE_TIMEOUT, Fleet, Node, Service, Writes, by_night, manifest, secs, turn, until, web, web_put,
+    CHANGE_TIMEOUT, Fleet, Node, Service, Writes, acquire_permit, http_put, http_request, is_nightly,
+    manifest, secs, wait_for,
 };
 use std::collections::BTreeSet;
 use std::time::Instant;
@@ -10,13 +11,13 @@ const VALUES: Service = Service::Values("values");
 const OBJECTS: Service = Service::Objects("objects");
 const MESSAGES: Service = Service::Messages("desk");
 
-fn values(name: &str) -> String {
+fn values_manifest(name: &str) -> String {
     let spec =
         format!("uses: {{ keyvalue: {{ default: {{ mesh: 256Mi }} }} }}\nroute: {{ host: {name}.mesh }}\n");
     manifest(name, "keep-value", &spec)
 }
 
-fn objects() -> String {
+fn objects_manifest() -> String {
     manifest(
         "objects",
         "keep-object",
@@ -24,7 +25,7 @@ fn objects() -> String {
     )
 }
 
-fn counter() -> String {
+fn counter_manifest() -> String {
     manifest(
         "counter",
         "counter",
@@ -32,20 +33,20 @@ fn counter() -> String {
     )
 }
 
-async fn count(node: &Node) -> u64 {
-    node.answers("counter.mesh", CHANGE_TIMEOUT).await.trim().parse().unwrap()
+async fn increment_counter(node: &Node) -> u64 {
+    node.wait_for_response("counter.mesh", CHANGE_TIMEOUT).await.trim().parse().unwrap()
 }
 
 async fn put(node: &Node, host: &str, path: &str, body: &[u8]) {
-    until(&format!("a write to {host}{path}"), CHANGE_TIMEOUT, async || {
-        web_put(node.ingress(), host, path, body.to_vec()).await.ok()?.status.is_success().then_some(())
+    wait_for(&format!("a write to {host}{path}"), CHANGE_TIMEOUT, async || {
+        http_put(node.ingress(), host, path, body.to_vec()).await.ok()?.status.is_success().then_some(())
     })
     .await;
 }
 
 async fn get(node: &Node, host: &str, path: &str) -> (u16, Vec<u8>) {
-    until(&format!("a read of {host}{path}"), CHANGE_TIMEOUT, async || {
-        let response = web(node.ingress(), host, path, "").await.ok()?;
+    wait_for(&format!("a read of {host}{path}"), CHANGE_TIMEOUT, async || {
+        let response = http_request(node.ingress(), host, path, "").await.ok()?;
         (!response.status.is_server_error()).then(|| (response.status.as_u16(), response.body.to_vec()))
     })
     .await
@@ -78,15 +79,15 @@ async fn assert_no_failed_write(during: &str, writes: &[Writes]) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_copy_grows_to_three_and_survives_upgrades_replacements_and_a_revocation() {
-    let _turn = turn().await;
-    let mut fleet = Fleet::found("a", &[]).await;
-    for text in [values("values"), objects(), counter(), values("kept")] {
+    let _permit = acquire_permit().await;
+    let mut fleet = Fleet::create("a", &[]).await;
+    for text in [values_manifest("values"), objects_manifest(), counter_manifest(), values_manifest("kept")] {
         fleet["a"].deploy(&text).await;
     }
     put(&fleet["a"], "kept.mesh", "/key", b"kept").await;
     fleet["a"].run(&["delete", "kept"]).await.ok();
     fleet["a"].set_secret("unused", "sesame").await;
-    let counted = count(&fleet["a"]).await;
+    let counted = increment_counter(&fleet["a"]).await;
     let writes = [Writes::start(VALUES, &fleet["a"]).await, Writes::start(OBJECTS, &fleet["a"]).await];
     let groups = ["values", "objects", "counter", "kept"];
 
@@ -100,37 +101,41 @@ async fn one_copy_grows_to_three_and_survives_upgrades_replacements_and_a_revoca
     fleet.join("b", &[]).await;
     fleet.join("c", &[]).await;
     for group in groups {
-        assert_eq!(fleet.three_copies(group).await, ["a", "b", "c"]);
+        assert_eq!(fleet.wait_for_three_copies(group).await, ["a", "b", "c"]);
     }
 
     // A rolling upgrade without a spare node.
-    writes.iter().for_each(|writes| writes.through(&fleet["c"]));
+    writes.iter().for_each(|writes| writes.switch_to(&fleet["c"]));
     let drained = fleet.drain("a", &[]).await;
-    assert!(drained.err.contains("2 copies of") && drained.err.contains("no spare node"), "{}", drained.err);
+    assert!(
+        drained.stderr.contains("2 copies of") && drained.stderr.contains("no spare node"),
+        "{}",
+        drained.stderr
+    );
     drained.ok();
     fleet.down("a").await;
-    writes[0].until_more().await;
+    writes[0].wait_for_next_write().await;
     let error = fleet.drain("b", &[]).await.failed();
     assert!(error.contains("values: the voters have no quorum without b"), "{error}");
     assert!(error.contains("start a again"), "{error}");
     fleet["a"].up().await;
     fleet["c"].run(&["uncordon", "a"]).await.ok();
-    fleet.three_copies("values").await;
+    fleet.wait_for_three_copies("values").await;
     fleet.drain("b", &[]).await.ok();
     fleet.down("b").await;
-    writes[0].until_more().await;
+    writes[0].wait_for_next_write().await;
     fleet["b"].up().await;
     fleet["c"].run(&["uncordon", "b"]).await.ok();
     for group in groups {
-        fleet.three_copies(group).await;
+        fleet.wait_for_three_copies(group).await;
     }
 
     // With --keep-data the copies stay although there is a spare node. Without it they move.
     fleet.join("d", &[]).await;
     let drained = fleet.drain("a", &["--keep-data"]).await;
-    assert!(drained.err.contains("It stays a voter: --keep-data"), "{}", drained.err);
+    assert!(drained.stderr.contains("It stays a voter: --keep-data"), "{}", drained.stderr);
     drained.ok();
-    assert_eq!(fleet.three_copies("values").await, ["a", "b", "c"]);
+    assert_eq!(fleet.wait_for_three_copies("values").await, ["a", "b", "c"]);
     reset_statistics(&writes).await;
     fleet.drain("a", &[]).await.ok();
     assert_no_failed_write("a drain", &writes).await;
@@ -143,47 +148,49 @@ async fn one_copy_grows_to_three_and_survives_upgrades_replacements_and_a_revoca
     fleet["d"].run(&["revoke", "c"]).await.ok();
     fleet.destroy("c");
     for group in groups {
-        assert_eq!(fleet.three_copies(group).await, ["d", "e", "f"]);
+        assert_eq!(fleet.wait_for_three_copies(group).await, ["d", "e", "f"]);
     }
 
     // `--replace` does not wait for the delay.
     fleet.join("g", &[]).await;
     fleet.down("e").await;
-    until("e has left", CHANGE_TIMEOUT, async || {
+    wait_for("e has left", CHANGE_TIMEOUT, async || {
         (fleet.voters("values").await["group"]["copies"] == 2).then_some(())
     })
     .await;
     fleet["d"].run(&["voters", "values", "--replace", "--wait"]).await.ok();
-    assert_eq!(fleet.three_copies("values").await, ["d", "f", "g"]);
+    assert_eq!(fleet.wait_for_three_copies("values").await, ["d", "f", "g"]);
     for writes in &writes {
         writes.assert_none_lost(&fleet["f"]).await;
     }
-    assert!(count(&fleet["f"]).await > counted);
-    fleet["f"].deploy(&values("kept")).await;
+    assert!(increment_counter(&fleet["f"]).await > counted);
+    fleet["f"].deploy(&values_manifest("kept")).await;
     assert_eq!(get(&fleet["f"], "kept.mesh", "/key").await, (200, b"kept".to_vec()));
     assert_secrets(&fleet["f"], &[("unused", "sesame")]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn named_voters_copy_first_a_dead_one_is_replaced_and_one_copy_can_be_recovered() {
-    let _turn = turn().await;
+    let _permit = acquire_permit().await;
     let links = tempfile::Builder::new().suffix(".toml").tempfile().unwrap();
     std::fs::write(&links, "[default]\nclass = \"lan\"\nbits-per-s = 50_000_000\n").unwrap();
     let flags = ["--links", links.path().to_str().unwrap(), "--replace-voters-after", "5s"];
-    let mut fleet = Fleet::found("a", &flags).await;
+    let mut fleet = Fleet::create("a", &flags).await;
     fleet.join("b", &flags).await;
     fleet.join("c", &flags).await;
-    for text in [values("values"), objects(), counter(), values("dropped")] {
+    for text in
+        [values_manifest("values"), objects_manifest(), counter_manifest(), values_manifest("dropped")]
+    {
         fleet["a"].deploy(&text).await;
     }
     put(&fleet["a"], "dropped.mesh", "/key", b"old").await;
-    // Enough that copying takes seconds.
-    let (large, body) = (if by_night() { 150 } else { 15 }, vec![7; 400_000]);
+    // Write enough data that copying it takes seconds.
+    let (large, body) = (if is_nightly() { 150 } else { 15 }, vec![7; 400_000]);
     for n in 0..large {
         put(&fleet["a"], "values.mesh", &format!("/large{n}"), &body).await;
         put(&fleet["a"], "objects.mesh", &format!("/large{n}"), &body).await;
     }
-    let counted = count(&fleet["a"]).await;
+    let counted = increment_counter(&fleet["a"]).await;
     let writes = [Writes::start(VALUES, &fleet["a"]).await, Writes::start(OBJECTS, &fleet["a"]).await];
     let error = fleet["a"].run(&["store", "recover", "values", "--yes"]).await.failed();
     assert!(error.contains("has a quorum"), "{error}");
@@ -194,22 +201,22 @@ async fn named_voters_copy_first_a_dead_one_is_replaced_and_one_copy_can_be_reco
     assert!(!fleet.voters("values").await["before"].is_null(), "the change is visible while d copies");
     fleet["a"].run(&["voters", "objects", "--to", "a,b,d", "--wait"]).await.ok();
     assert!(fleet.voters("objects").await["before"].is_null());
-    assert_eq!(fleet.three_copies("values").await, ["a", "b", "d"]);
+    assert_eq!(fleet.wait_for_three_copies("values").await, ["a", "b", "d"]);
     assert_no_failed_write("a change of voters", &writes).await;
 
     fleet.destroy("b");
     for group in ["values", "objects", "counter", "dropped"] {
-        assert_eq!(fleet.three_copies(group).await, ["a", "c", "d"]);
+        assert_eq!(fleet.wait_for_three_copies(group).await, ["a", "c", "d"]);
     }
     // Writes before this point have reached all three voters by the time of the loss.
     let acknowledged = writes.each_ref().map(Writes::acknowledged);
     for writes in writes {
-        writes.until_more().await;
+        writes.wait_for_next_write().await;
     }
     fleet.destroy("a");
     fleet.destroy("c");
     for group in ["values", "objects", "counter"] {
-        until("the lost quorum is noticed", CHANGE_TIMEOUT, async || {
+        wait_for("the lost quorum is noticed", CHANGE_TIMEOUT, async || {
             (fleet.voters(group).await["group"]["copies"] == 1).then_some(())
         })
         .await;
@@ -222,22 +229,22 @@ async fn named_voters_copy_first_a_dead_one_is_replaced_and_one_copy_can_be_reco
     for (n, host) in (0..large).flat_map(|n| [(n, "values.mesh"), (n, "objects.mesh")]) {
         assert!(get(&fleet["d"], host, &format!("/large{n}")).await == (200, body.clone()), "{host} {n}");
     }
-    assert!(count(&fleet["d"]).await > counted);
+    assert!(increment_counter(&fleet["d"]).await > counted);
 
     // `delete --data` frees a name whose voters have no quorum.
     fleet["d"].run(&["delete", "dropped", "--data"]).await.ok();
-    fleet["d"].deploy(&values("dropped")).await;
+    fleet["d"].deploy(&values_manifest("dropped")).await;
     put(&fleet["d"], "dropped.mesh", "/new", b"new").await;
     assert_eq!(get(&fleet["d"], "dropped.mesh", "/key").await.0, 404);
 
     fleet.join("e", &flags).await;
     fleet.join("f", &flags).await;
-    assert_eq!(fleet.three_copies("values").await, ["d", "e", "f"]);
+    assert_eq!(fleet.wait_for_three_copies("values").await, ["d", "e", "f"]);
 
     // Once a change is complete, a previous voter has no copy to recover from.
     fleet["d"].run(&["voters", "dropped", "--to", "f", "--wait"]).await.ok();
     fleet.down("f").await;
-    until("f has left", CHANGE_TIMEOUT, async || {
+    wait_for("f has left", CHANGE_TIMEOUT, async || {
         (fleet.voters("dropped").await["group"]["copies"] == 0).then_some(())
     })
     .await;
@@ -249,15 +256,15 @@ async fn named_voters_copy_first_a_dead_one_is_replaced_and_one_copy_can_be_reco
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nothing_acknowledged_is_lost_when_every_machine_is_replaced_and_a_zone_dies() {
-    let _turn = turn().await;
-    let (zones, rounds): (&[&str], _) = match by_night() {
+    let _permit = acquire_permit().await;
+    let (zones, rounds): (&[&str], _) = match is_nightly() {
         true => (&["east", "west", "north", "east", "west"], 2),
         false => (&["east", "west", "north"], 1),
     };
     let name = |machine: usize, round: u32| format!("{}{machine}-{round}", zones[machine]);
-    let mut fleet = Fleet::found(&name(0, 0), &["--zone", zones[0]]).await;
+    let mut fleet = Fleet::create(&name(0, 0), &["--zone", zones[0]]).await;
     let desk = "messages: { publish: [orders.new] }\nroute: { host: desk.mesh }\n";
-    for text in [values("values"), objects(), manifest("desk", "publish-request", desk)] {
+    for text in [values_manifest("values"), objects_manifest(), manifest("desk", "publish-request", desk)] {
         fleet.any().deploy(&text).await;
     }
     fleet.any().set_secret("first", "sesame").await;
@@ -276,20 +283,20 @@ async fn nothing_acknowledged_is_lost_when_every_machine_is_replaced_and_a_zone_
         fleet.join(&new, &["--zone", zones[machine]]).await;
         rotated = format!("set on {old}");
         fleet[&old].set_secret("rotated", &rotated).await;
-        writes.iter().for_each(|writes| writes.through(&fleet[&new]));
+        writes.iter().for_each(|writes| writes.switch_to(&fleet[&new]));
         fleet.drain(&old, &[]).await.ok();
         fleet.down(&old).await;
         fleet.destroy(&old);
         for writes in &writes {
-            writes.until_more().await;
+            writes.wait_for_next_write().await;
         }
     }
     // New stores span the zones from the start.
-    fleet.any().deploy(&values("late")).await;
+    fleet.any().deploy(&values_manifest("late")).await;
     put(fleet.any(), "late.mesh", "/key", b"late").await;
     for group in ["values", "objects", "late"] {
-        until(&format!("a voter of {group} in each zone"), CHANGE_TIMEOUT, async || {
-            let voters = fleet.three_copies(group).await;
+        wait_for(&format!("a voter of {group} in each zone"), CHANGE_TIMEOUT, async || {
+            let voters = fleet.wait_for_three_copies(group).await;
             (voters.iter().map(|name| &name[..4]).collect::<BTreeSet<_>>().len() == 3).then_some(())
         })
         .await;
@@ -298,14 +305,14 @@ async fn nothing_acknowledged_is_lost_when_every_machine_is_replaced_and_a_zone_
     let east: Vec<String> =
         fleet.running().map(|node| node.name.clone()).filter(|n| n.starts_with("east")).collect();
     east.iter().for_each(|name| fleet[name].kill());
-    writes[2].through(fleet.any());
+    writes[2].switch_to(fleet.any());
     for writes in &writes[..2] {
         writes.assert_none_lost(fleet.any()).await;
     }
     assert_eq!(get(fleet.any(), "late.mesh", "/key").await, (200, b"late".to_vec()));
     assert_secrets(fleet.any(), &[("first", "sesame"), ("rotated", &rotated)]).await;
 
-    // A message is on one disk, so those that wait in the zone arrive when it is back.
+    // A message is stored on only one disk, so messages queued in the failed zone arrive when it recovers.
     for name in &east {
         fleet[name].up().await;
     }
@@ -316,10 +323,10 @@ async fn nothing_acknowledged_is_lost_when_every_machine_is_replaced_and_a_zone_
         .any()
         .deploy(&manifest("kitchen", "print-message", "messages: { subscribe: [orders.new] }\n"))
         .await;
-    until("every acknowledged message", CHANGE_TIMEOUT, async || {
+    wait_for("every acknowledged message", CHANGE_TIMEOUT, async || {
         let mut log = String::new();
         for node in fleet.running() {
-            log.push_str(&node.run(&["logs", "kitchen", "--here", "--raw"]).await.out);
+            log.push_str(&node.run(&["logs", "kitchen", "--here", "--raw"]).await.stdout);
         }
         published.is_subset(&log.split_whitespace().map(str::to_owned).collect()).then_some(())
     })

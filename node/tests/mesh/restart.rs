@@ -1,13 +1,13 @@
-//! Nodes that lose the others go on with what they hold.
+//! Tests nodes that restart or lose their peers.
 
-use crate::support::{Mesh, manifest, now_ms, secs, turn, web};
+use crate::support::{Mesh, acquire_permit, http_request, manifest, now_ms, secs};
 use orbweave_model::Wall;
 use orbweave_node::state_dir::KeyFile;
 use orbweave_trust::Certificate;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn of_three_nodes_two_are_killed_and_the_survivor_serves() {
-    let _turn = turn().await;
+async fn last_of_three_nodes_keeps_serving_after_the_others_are_killed() {
+    let _permit = acquire_permit().await;
     let mut mesh = Mesh::start(&[("n1", &[]), ("n2", &[]), ("n3", &[])]).await;
     let spec = "replicas: 3\nroute: { host: hello.mesh, idempotent: true }\n";
     mesh.nodes[0].deploy(&manifest("hello", "hello-http", spec)).await;
@@ -15,27 +15,27 @@ async fn of_three_nodes_two_are_killed_and_the_survivor_serves() {
     mesh.nodes[0].deploy(&manifest("single", "hello-http", spec)).await;
     let ids = mesh.ids().await;
     let holder = mesh.nodes[0].holders("single").await[0];
-    // Whoever holds the single replica is among the dead.
+    // The holder of the single replica must be one of the killed nodes.
     let survivor = (0..3).rev().find(|&i| ids[i] != holder).unwrap();
     for (i, node) in mesh.nodes.iter_mut().enumerate() {
         if i != survivor {
             node.kill();
         }
     }
-    let text = mesh.nodes[survivor].answers("hello.mesh", secs(10)).await;
+    let text = mesh.nodes[survivor].wait_for_response("hello.mesh", secs(10)).await;
     assert!(text.starts_with("Hello from the mesh"), "{text}");
-    mesh.nodes[survivor].answers("single.mesh", secs(60)).await;
+    mesh.nodes[survivor].wait_for_response("single.mesh", secs(60)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_whose_certificate_expired_while_it_was_away_renews_it_and_is_back() {
-    let _turn = turn().await;
+async fn node_whose_certificate_expired_while_it_was_down_renews_it_and_rejoins() {
+    let _permit = acquire_permit().await;
     let mut mesh = Mesh::start(&[("n1", &[]), ("n2", &[])]).await;
     let id = mesh.ids().await[1];
     let admission = mesh.nodes[0].dir.read_key(KeyFile::Admission).unwrap();
-    let away = &mut mesh.nodes[1];
-    let status: orbweave_node::api::types::Status = away.get("/v1/status").await;
-    away.kill();
+    let offline = &mut mesh.nodes[1];
+    let status: orbweave_node::api::types::Status = offline.get("/v1/status").await;
+    offline.kill();
     let (now, day) = (Wall(now_ms()), secs(24 * 3_600));
     let expired = Certificate {
         mesh: status.mesh,
@@ -46,14 +46,14 @@ async fn a_node_whose_certificate_expired_while_it_was_away_renews_it_and_is_bac
         expires: now - day,
         serial: 1,
     };
-    std::fs::write(away.dir.certificate(), expired.issue(&admission)).unwrap();
-    away.up().await;
-    mesh.all_see_all(secs(30)).await;
+    std::fs::write(offline.dir.certificate(), expired.issue(&admission)).unwrap();
+    offline.up().await;
+    mesh.wait_until_connected(secs(30)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_restart_without_flags_is_the_same_node_at_the_same_place() {
-    let _turn = turn().await;
+async fn restart_without_flags_reuses_the_saved_settings() {
+    let _permit = acquire_permit().await;
     let mesh = Mesh::prepare(&[("n1", &[])]);
     let node = &mesh.nodes[0];
     node.run(&["init", "fleet"]).await.ok();
@@ -63,33 +63,36 @@ async fn a_restart_without_flags_is_the_same_node_at_the_same_place() {
     let down = async || node.run(&["down"]).await.ok();
     let status = async || node.run(&["status"]).await.ok();
     down().await;
-    // Flags with which it cannot run are not kept.
+    // Flags with which the node fails to start are not saved.
     node.run(&["up", "-d", "--listen", "192.0.2.1"]).await.failed();
     for flags in [&[][..], &["--label", "tier=cloud"], &[]] {
-        let said = node.run(&[&["up", "-d"], flags].concat()).await.ok();
-        assert!(said.contains(&format!("http://127.0.0.1:{}", node.port)), "{said}");
-        let said = status().await;
-        let label = if flags.is_empty() && !said.contains("cloud") { "tier=edge" } else { "tier=cloud" };
-        assert!(said.contains(label) && said.contains("7 replicas") && said.contains("mDNS off"), "{said}");
+        let output = node.run(&[&["up", "-d"], flags].concat()).await.ok();
+        assert!(output.contains(&format!("http://127.0.0.1:{}", node.port)), "{output}");
+        let output = status().await;
+        let label = if flags.is_empty() && !output.contains("cloud") { "tier=edge" } else { "tier=cloud" };
+        assert!(
+            output.contains(label) && output.contains("7 replicas") && output.contains("mDNS off"),
+            "{output}"
+        );
         down().await;
     }
-    let kept = std::fs::read_to_string(node.dir.settings()).unwrap();
-    assert!(kept.contains("labels: [\"tier=cloud\"]\n") && kept.contains("instances: 7\n"), "{kept}");
+    let saved = std::fs::read_to_string(node.dir.settings()).unwrap();
+    assert!(saved.contains("labels: [\"tier=cloud\"]\n") && saved.contains("instances: 7\n"), "{saved}");
     node.run(&["up", "-d", "--forget", "label", "--forget", "instances"]).await.ok();
-    let said = status().await;
-    assert!(said.contains("labels        none") && said.contains("256 replicas"), "{said}");
+    let output = status().await;
+    assert!(output.contains("labels        none") && output.contains("256 replicas"), "{output}");
     down().await;
-    // The file may be edited, and what is wrong in it is named.
+    // The settings file can be edited by hand, and errors in it are reported.
     std::fs::write(node.dir.settings(), "mdns: false\nports: 9000\n").unwrap();
-    let said = node.run(&["up", "-d"]).await.failed();
-    assert!(said.contains("node.yaml:2:1: unknown field `ports`; did you mean `port`?"), "{said}");
+    let output = node.run(&["up", "-d"]).await.failed();
+    assert!(output.contains("node.yaml:2:1: unknown field `ports`; did you mean `port`?"), "{output}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_joins_or_restarts_never_answers_404_for_a_deployed_service() {
-    let _turn = turn().await;
+async fn joining_or_restarting_node_never_returns_404_for_a_deployed_service() {
+    let _permit = acquire_permit().await;
     let mut mesh = Mesh::prepare(&[("n1", &[]), ("n2", &[])]);
-    mesh.found().await;
+    mesh.init().await;
     let ticket = mesh.ticket(1, secs(600)).await;
     let [n1, n2] = &mut mesh.nodes[..] else { unreachable!() };
     for round in 0..4 {
@@ -102,7 +105,8 @@ async fn a_node_that_joins_or_restarts_never_answers_404_for_a_deployed_service(
         let poll = async |host: &str| {
             let deadline = std::time::Instant::now() + secs(90);
             loop {
-                match web(n2.ingress(), host, "/", "").await.map(|answer| answer.status.as_u16()) {
+                match http_request(n2.ingress(), host, "/", "").await.map(|response| response.status.as_u16())
+                {
                     Ok(200) => return,
                     Ok(status) => assert_eq!(status, 503, "{host} in round {round}"),
                     Err(_) => tokio::time::sleep(std::time::Duration::from_millis(1)).await,
@@ -111,8 +115,8 @@ async fn a_node_that_joins_or_restarts_never_answers_404_for_a_deployed_service(
             }
         };
         tokio::join!(poll("web0.mesh"), poll(&host));
-        crate::support::until("an unknown host gets 404", secs(30), async || {
-            (web(n2.ingress(), "nothing.mesh", "/", "").await.ok()?.status == 404).then_some(())
+        crate::support::wait_for("an unknown host gets 404", secs(30), async || {
+            (http_request(n2.ingress(), "nothing.mesh", "/", "").await.ok()?.status == 404).then_some(())
         })
         .await;
         n2.kill();

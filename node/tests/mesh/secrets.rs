@@ -1,6 +1,9 @@
-//! Secrets reach the nodes that may run their workloads, and stand nowhere in clear.
+//! Tests that secrets reach the nodes that may run their workloads, and never appear in plain text.
 
-use crate::support::{Fleet, Mesh, Node, PASSWORD, Said, Server, manifest, secs, turn, until, web};
+use crate::support::{
+    CommandOutput, Fleet, Mesh, Node, PASSWORD, Server, acquire_permit, http_request, manifest, secs,
+    wait_for,
+};
 use serde_json::{Value, json};
 use std::io::{Read, Write};
 use std::path::Path;
@@ -8,36 +11,36 @@ use std::path::Path;
 const FIRST: &str = "first-battery-staple";
 const SECOND: &str = "second-battery-staple";
 
-async fn reads(node: &Node, text: &str) {
-    until(&format!("{} reads {text}", node.name), secs(90), async || {
-        let answer = web(node.ingress(), "shop.mesh", "/token", "").await.ok()?;
-        (answer.text().trim() == text).then_some(())
+async fn wait_for_secret(node: &Node, text: &str) {
+    wait_for(&format!("{} reads {text}", node.name), secs(90), async || {
+        let response = http_request(node.ingress(), "shop.mesh", "/token", "").await.ok()?;
+        (response.text().trim() == text).then_some(())
     })
     .await;
 }
 
-async fn run_job(mesh: &Mesh, job: Value) -> Said {
+async fn run_job(mesh: &Mesh, job: Value) -> CommandOutput {
     let head = "apiVersion: orbweave.dev/v1alpha1\nkind: Jobs\nmetadata: { name: all }";
     let path = mesh.root.path().join("jobs.yaml");
     std::fs::write(&path, format!("{head}\nspec: {{ jobs: {{ one: {job} }} }}\n")).unwrap();
     mesh.nodes[0].run(&["job", "run", "-f", path.to_str().unwrap()]).await
 }
 
-fn sealed(node: &Node) -> usize {
+fn count_sealed_secrets(node: &Node) -> usize {
     std::fs::read_dir(node.dir.sealed()).map_or(0, Iterator::count)
 }
 
-fn assert_not_in_clear(folder: &Path) {
-    let found = std::process::Command::new("grep").args(["-rl", PASSWORD]).arg(folder).output().unwrap();
+fn assert_no_plaintext(dir: &Path) {
+    let found = std::process::Command::new("grep").args(["-rl", PASSWORD]).arg(dir).output().unwrap();
     assert_eq!(String::from_utf8_lossy(&found.stdout), "");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_secret_crosses_zones_rotates_and_reaches_later_nodes_without_its_origin() {
-    let _turn = turn().await;
+    let _permit = acquire_permit().await;
     let (other, worker): (&[&str], &[&str]) = (&["--zone=south"], &["--zone=south", "--label=role=worker"]);
     let mut mesh = Mesh::prepare(&[("origin", &["--zone=north"]), ("other", other), ("worker", worker)]);
-    mesh.found().await;
+    mesh.init().await;
     mesh.join(1).await;
     mesh.join(2).await;
     let [origin, other, worker] = &mut mesh.nodes[..] else { unreachable!() };
@@ -49,15 +52,15 @@ async fn a_secret_crosses_zones_rotates_and_reaches_later_nodes_without_its_orig
     assert!(refused.contains("secret set token"), "{refused}");
     origin.set_secret("token", FIRST).await;
     origin.deploy(&text).await;
-    reads(worker, FIRST).await;
+    wait_for_secret(worker, FIRST).await;
     origin.set_secret("token", SECOND).await;
-    reads(worker, SECOND).await;
+    wait_for_secret(worker, SECOND).await;
 
-    // The guest logs what it is asked for.
-    web(worker.ingress(), "shop.mesh", &format!("/{SECOND}"), "").await.unwrap();
+    // The guest logs the requested name, so this would put the secret's value in the log.
+    http_request(worker.ingress(), "shop.mesh", &format!("/{SECOND}"), "").await.unwrap();
     assert!(worker.run(&["logs", "shop"]).await.ok().contains("asked for /[secret]"));
     assert_eq!(
-        web(worker.ingress(), "shop.mesh", "/", "").await.unwrap().text(),
+        http_request(worker.ingress(), "shop.mesh", "/", "").await.unwrap().text(),
         "",
         "all of its configuration"
     );
@@ -66,35 +69,40 @@ async fn a_secret_crosses_zones_rotates_and_reaches_later_nodes_without_its_orig
     {
         assert!(!worker.run(command).await.ok().contains(PASSWORD), "{command:?}");
     }
-    assert_not_in_clear(mesh.root.path());
+    assert_no_plaintext(mesh.root.path());
 
     [&mut *origin, other, worker].into_iter().for_each(Node::kill);
     worker.up().await;
-    reads(worker, SECOND).await;
+    wait_for_secret(worker, SECOND).await;
     std::fs::remove_dir_all(other.dir.sealed()).unwrap();
     other.flags.push("--label=role=worker".to_owned());
     other.up().await;
-    until("a node that qualifies now has it", secs(90), async || (sealed(other) == 1).then_some(())).await;
+    wait_for("a node that qualifies now has it", secs(90), async || {
+        (count_sealed_secrets(other) == 1).then_some(())
+    })
+    .await;
 
     origin.up().await;
     assert!(origin.run(&["secret", "rm", "token"]).await.failed().contains("used by shop"));
     origin.run(&["secret", "rm", "token", "--force"]).await.ok();
-    reads(worker, "there is no token").await;
-    until("no node has it", secs(90), async || mesh.nodes.iter().all(|node| sealed(node) == 0).then_some(()))
-        .await;
+    wait_for_secret(worker, "there is no token").await;
+    wait_for("no node has it", secs(90), async || {
+        mesh.nodes.iter().all(|node| count_sealed_secrets(node) == 0).then_some(())
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_worker_of_a_job_gets_its_login_and_writes_it_to_no_disk() {
+async fn job_worker_receives_a_secret_without_storing_it_on_disk() {
     let Some(redis) = Server::redis() else { return };
-    let _turn = turn().await;
+    let _permit = acquire_permit().await;
     let worker: &[&str] = &["--label=role=worker", "--allow-network=127.0.0.0/8"];
     let mut mesh = Mesh::start(&[("n1", &[]), ("n2", &[]), ("n3", &[])]).await;
     // The three copies exist before the worker joins.
     mesh.nodes[0].set_secret("login", PASSWORD).await;
     mesh.nodes.push(Node::new(mesh.root.path(), "worker", worker));
     mesh.join(3).await;
-    mesh.all_see_all(secs(60)).await;
+    mesh.wait_until_connected(secs(60)).await;
     let program = concat!(env!("CARGO_MANIFEST_DIR"), "/wasm/tests/guests/built/try-stores.wasm");
     let store = json!({ "redis": format!("redis://127.0.0.1:{}", redis.port), "secret": "login" });
     let job = json!({
@@ -102,13 +110,13 @@ async fn the_worker_of_a_job_gets_its_login_and_writes_it_to_no_disk() {
         "uses": { "keyvalue": { "default": store } },
     });
     assert_eq!(run_job(&mesh, job).await.ok(), "2");
-    assert_eq!(sealed(&mesh.nodes[3]), 0);
+    assert_eq!(count_sealed_secrets(&mesh.nodes[3]), 0);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_program_in_python_logs_in_with_a_token_that_it_never_sees() {
-    let Some(built) = crate::toolchains::built() else { return };
-    let _turn = turn().await;
+async fn python_program_authenticates_with_a_token_that_it_never_sees() {
+    let Some(built) = crate::toolchains::built_dir() else { return };
+    let _permit = acquire_permit().await;
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
     std::thread::spawn(move || {
@@ -125,16 +133,17 @@ async fn a_program_in_python_logs_in_with_a_token_that_it_never_sees() {
         "config": { "port": address.port() }, "http": [address], "tcp": [address],
         "secrets": [{ "name": "token", "hosts": [address], "plainHttp": true }],
     });
-    let said = run_job(&mesh, json!({ "component": built.join("python-outside.wasm"), "uses": uses })).await;
-    assert!(said.err.contains("WARN python: Bearer ~secret~token~"), "{}", said.err);
-    assert_eq!(said.ok(), "http: 200\ntcp: 401\n");
+    let output =
+        run_job(&mesh, json!({ "component": built.join("python-outside.wasm"), "uses": uses })).await;
+    assert!(output.stderr.contains("WARN python: Bearer ~secret~token~"), "{}", output.stderr);
+    assert_eq!(output.ok(), "http: 200\ntcp: 401\n");
 }
 
-/// Waits until exactly these nodes have the secret, by their disks and by the listing.
-async fn until_held_by(fleet: &Fleet, names: &[&str]) {
-    until(&format!("copies on {names:?}"), secs(90), async || {
+/// Waits until `secret ls` lists exactly the nodes `names` as holders, and each has the secret on disk.
+async fn wait_until_held_by(fleet: &Fleet, names: &[&str]) {
+    wait_for(&format!("copies on {names:?}"), secs(90), async || {
         let listed: Value = fleet.any().run(&["secret", "ls", "-o", "json"]).await.json();
-        let on_disk = names.iter().all(|name| sealed(&fleet[name]) == 1);
+        let on_disk = names.iter().all(|name| count_sealed_secrets(&fleet[name]) == 1);
         (on_disk && listed[0]["nodes"] == json!(names) && listed[0]["copies"] == names.len()).then_some(())
     })
     .await;
@@ -142,36 +151,37 @@ async fn until_held_by(fleet: &Fleet, names: &[&str]) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_unused_secret_keeps_three_copies_through_growth_a_drain_a_revocation_and_the_loss_of_its_zone() {
-    let _turn = turn().await;
+    let _permit = acquire_permit().await;
     let (north, south): (&[&str], &[&str]) = (&["--zone=north"], &["--zone=south"]);
-    let mut fleet = Fleet::found("a", north).await;
+    let mut fleet = Fleet::create("a", north).await;
     let file = fleet.mesh.root.path().join("value");
     let set = async |fleet: &Fleet, value: &str| {
         std::fs::write(&file, value).unwrap();
-        let said = fleet.any().run(&["secret", "set", "token", "--file", file.to_str().unwrap()]).await.ok();
+        let output =
+            fleet.any().run(&["secret", "set", "token", "--file", file.to_str().unwrap()]).await.ok();
         std::fs::remove_file(&file).unwrap();
-        said
+        output
     };
     assert!(set(&fleet, FIRST).await.contains("1 copy on a"));
     fleet.join("b", north).await;
     fleet.join("c", south).await;
-    until_held_by(&fleet, &["a", "b", "c"]).await;
+    wait_until_held_by(&fleet, &["a", "b", "c"]).await;
     assert!(set(&fleet, SECOND).await.contains("3 copies on a, b, c"));
 
     fleet.join("d", south).await;
     fleet.drain("a", &[]).await.ok();
-    assert_eq!(sealed(&fleet["d"]), 1, "`drain --wait` waits for the copy");
+    assert_eq!(count_sealed_secrets(&fleet["d"]), 1, "`drain --wait` waits for the copy");
     fleet.destroy("a");
     fleet.join("e", south).await;
     fleet.destroy("b");
-    until_held_by(&fleet, &["c", "d", "e"]).await;
+    wait_until_held_by(&fleet, &["c", "d", "e"]).await;
     fleet.join("f", &["--zone=south", "--label=role=worker"]).await;
     fleet["c"].run(&["revoke", "d"]).await.ok();
-    until_held_by(&fleet, &["c", "e", "f"]).await;
-    assert_not_in_clear(fleet.mesh.root.path());
+    wait_until_held_by(&fleet, &["c", "e", "f"]).await;
+    assert_no_plaintext(fleet.mesh.root.path());
 
     let spec =
         "uses: { secrets: [token] }\nplacement: { requires: [role=worker] }\nroute: { host: shop.mesh }\n";
     fleet["c"].deploy(&manifest("shop", "read-config", spec)).await;
-    reads(&fleet["c"], SECOND).await;
+    wait_for_secret(&fleet["c"], SECOND).await;
 }

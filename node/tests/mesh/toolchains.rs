@@ -1,36 +1,40 @@
-//! What the usual toolchains make of ordinary sources is deployed unchanged and answers, at the node
-//! that runs it and at one that does not. The sources are in `components/toolchains`.
+//! Tests that the output of standard toolchains can be deployed unmodified, and responds both on the node
+//! that runs it and through another node. The sources are in `components/toolchains`.
 
-use crate::support::{Mesh, ROUTES, component_bytes, secs, turn, until, web, web_form, web_method, web_put};
+use crate::support::{
+    Mesh, ROUTES, acquire_permit, component_bytes, http_post_form, http_put, http_request, http_with_method,
+    secs, wait_for,
+};
 use std::path::{Path, PathBuf};
 use wasmparser::{Parser, Payload};
 use wit_component::{DecodedWasm, StringEncoding};
 
-/// Names the folder with what is too large to be committed.
-const FOLDER: &str = "ORBWEAVE_TOOLCHAINS";
-const BUILD: &str = "components/toolchains/build DIR";
-/// Longer than what a stream takes at once, and not the same everywhere.
+/// Environment variable with the directory of the components that are too large to check in.
+const DIR_ENV_VAR: &str = "ORBWEAVE_TOOLCHAINS";
+const BUILD_COMMAND: &str = "components/toolchains/build DIR";
+/// Size of the test body, which is larger than a stream accepts in one write.
 const BODY_BYTES: usize = 300_000;
 
-/// The small ones, committed as built.
-fn committed() -> PathBuf {
+/// Returns the directory of the small, checked-in components.
+fn checked_in_dir() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../components/toolchains/dist")
 }
 
-/// Where the large ones are; nowhere on a machine whose user did not build them.
-pub fn built() -> Option<PathBuf> {
-    let folder = std::env::var_os(FOLDER).map(PathBuf::from);
-    if folder.is_none() {
+/// Returns the directory of the large components. If they have not been built, panics in CI and otherwise
+/// returns `None`.
+pub fn built_dir() -> Option<PathBuf> {
+    let dir = std::env::var_os(DIR_ENV_VAR).map(PathBuf::from);
+    if dir.is_none() {
         orbweave_golden::skip(&format!(
-            "the large test components; run `{BUILD}`, and set {FOLDER} to the absolute path of DIR"
+            "the large test components; run `{BUILD_COMMAND}`, and set {DIR_ENV_VAR} to the absolute path of DIR"
         ));
     }
-    folder
+    dir
 }
 
-/// Deploys the service of each language, and asks it through both nodes.
-async fn services_answer(folder: &Path, languages: &[&str]) {
-    let mesh = two_nodes().await;
+/// Deploys the service of each language, and checks its responses through both nodes.
+async fn check_services(dir: &Path, languages: &[&str]) {
+    let mesh = start_two_nodes().await;
     let body: Vec<u8> = (0..BODY_BYTES).map(|i| (i % 251) as u8).collect();
     for language in languages {
         let host = format!("{language}.mesh");
@@ -38,140 +42,144 @@ async fn services_answer(folder: &Path, languages: &[&str]) {
             "apiVersion: orbweave.dev/v1alpha1\nkind: Service\nmetadata:\n  name: {language}\nspec:\n  \
              component: {}\n  version: 1.0.0\n  placement: {{ requires: [role=worker] }}\n  \
              route: {{ host: {host} }}\n",
-            folder.join(format!("{language}-service.wasm")).display()
+            dir.join(format!("{language}-service.wasm")).display()
         );
         mesh.nodes[0].deploy(&manifest).await;
         for node in &mesh.nodes {
-            node.answers(&host, secs(20)).await;
-            let answer = web(node.ingress(), &host, "/some/path?a=b%20c", "").await.unwrap();
+            node.wait_for_response(&host, secs(20)).await;
+            let response = http_request(node.ingress(), &host, "/some/path?a=b%20c", "").await.unwrap();
             let text = format!("{language}: GET /some/path?a=b%20c\n");
-            assert_eq!((answer.status.as_u16(), answer.text()), (200, text), "through {}", node.name);
-            assert_eq!(answer.header("content-type"), "text/plain");
-            let echoed = web(node.ingress(), &host, "/", body.clone()).await.unwrap();
+            assert_eq!((response.status.as_u16(), response.text()), (200, text), "through {}", node.name);
+            assert_eq!(response.header("content-type"), "text/plain");
+            let echoed = http_request(node.ingress(), &host, "/", body.clone()).await.unwrap();
             assert_eq!(echoed.status, 200, "{language} through {}: {}", node.name, echoed.text());
             assert!(echoed.body == body, "{language} through {}: {} bytes", node.name, echoed.body.len());
         }
     }
 }
 
-/// A program, what it calls itself, and the status with which it ends where it has no input.
+/// A program's file prefix, the language name that it prints, and its exit status when it has no input.
 type Program = (&'static str, &'static str, i32);
 
-/// Runs programs as jobs, on the node that was not asked.
-async fn programs_run(folder: &Path, programs: &[Program]) {
-    let mesh = two_nodes().await;
+/// Runs programs as jobs on the worker node, submitting them through the other node.
+async fn check_programs(dir: &Path, programs: &[Program]) {
+    let mesh = start_two_nodes().await;
     let input = mesh.root.path().join("input");
     std::fs::write(&input, "one\ntwo\nthree\n").unwrap();
     for (program, language, status) in programs {
-        let file = folder.join(format!("{program}-program.wasm"));
+        let file = dir.join(format!("{program}-program.wasm"));
         let run = ["job", "run", file.to_str().unwrap(), "--requires", "role=worker", "--env", "GREETING=Hi"];
         let with_input = [&run[..], &["--input", input.to_str().unwrap(), "--", "a", "b c"]].concat();
-        let said = mesh.nodes[0].run(&with_input).await;
-        assert_eq!(said.ok(), format!("{language}: Hi a b c\n3 lines\n"), "{program}");
-        let said = mesh.nodes[0].run(&run).await;
-        assert_eq!(said.out, format!("{language}: Hi\n"), "{program}: {}", said.err);
-        let why = said.failed();
+        let output = mesh.nodes[0].run(&with_input).await;
+        assert_eq!(output.ok(), format!("{language}: Hi a b c\n3 lines\n"), "{program}");
+        let output = mesh.nodes[0].run(&run).await;
+        assert_eq!(output.stdout, format!("{language}: Hi\n"), "{program}: {}", output.stderr);
+        let reason = output.failed();
         let expected = [format!("{language}: no input\n"), format!("ended with status {status}\n")];
-        assert!(expected.iter().all(|line| why.contains(line)), "{program}: {why}");
+        assert!(expected.iter().all(|line| reason.contains(line)), "{program}: {reason}");
     }
 }
 
-/// One that is asked, and one that may run what is tested.
-async fn two_nodes() -> Mesh {
+/// Starts one node that receives the commands, and one worker node that runs the components.
+async fn start_two_nodes() -> Mesh {
     Mesh::start(&[("n1", &[]), ("n2", &["--label=role=worker"])]).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn services_of_rust_and_c_answer_as_built() {
-    let _turn = turn().await;
-    services_answer(&committed(), &["rust", "c"]).await;
+async fn rust_and_c_services_respond_unmodified() {
+    let _permit = acquire_permit().await;
+    check_services(&checked_in_dir(), &["rust", "c"]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn services_of_python_and_javascript_answer_as_built() {
-    let Some(folder) = built() else { return };
-    let _turn = turn().await;
-    services_answer(&folder, &["python", "javascript"]).await;
+async fn python_and_javascript_services_respond_unmodified() {
+    let Some(dir) = built_dir() else { return };
+    let _permit = acquire_permit().await;
+    check_services(&dir, &["python", "javascript"]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn programs_of_rust_and_c_run_as_built_and_so_does_a_module_for_preview_1() {
-    let _turn = turn().await;
-    // What is linked into a component of Rust or C tells success from failure, and no more.
-    programs_run(&committed(), &[("rust", "rust", 1), ("c", "c", 1), ("preview1", "c", 3)]).await;
+async fn rust_c_and_preview_1_programs_run_unmodified() {
+    let _permit = acquire_permit().await;
+    // Rust and C components report only success or failure, not the exact exit status.
+    check_programs(&checked_in_dir(), &[("rust", "rust", 1), ("c", "c", 1), ("preview1", "c", 3)]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn programs_of_python_and_javascript_run_as_built() {
-    let Some(folder) = built() else { return };
-    let _turn = turn().await;
-    programs_run(&folder, &[("python", "python", 3), ("javascript", "javascript", 3)]).await;
+async fn python_and_javascript_programs_run_unmodified() {
+    let Some(dir) = built_dir() else { return };
+    let _permit = acquire_permit().await;
+    check_programs(&dir, &[("python", "python", 3), ("javascript", "javascript", 3)]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_to_do_list_of_the_examples_shows_on_one_node_what_was_added_on_another() {
-    let Some(folder) = built() else { return };
-    let _turn = turn().await;
-    let mesh = two_nodes().await;
+async fn todo_example_shows_an_item_added_through_another_node() {
+    let Some(dir) = built_dir() else { return };
+    let _permit = acquire_permit().await;
+    let mesh = start_two_nodes().await;
     let manifest = concat!(env!("CARGO_MANIFEST_DIR"), "/../examples/todo/todo.yaml");
-    let component = folder.join("python-todo.wasm");
+    let component = dir.join("python-todo.wasm");
     let text = std::fs::read_to_string(manifest).unwrap();
     mesh.nodes[0].deploy(&text.replace("target/todo.wasm", component.to_str().unwrap())).await;
-    let added = web(mesh.nodes[0].ingress(), "localhost", "/todo", "add=%3Cb%3Emilk").await.unwrap();
+    let added = http_request(mesh.nodes[0].ingress(), "localhost", "/todo", "add=%3Cb%3Emilk").await.unwrap();
     assert_eq!((added.status.as_u16(), added.header("location")), (303, "/todo"), "{}", added.text());
-    until("the item on the other node, escaped", secs(20), async || {
-        let page = web(mesh.nodes[1].ingress(), "localhost", "/todo", "").await.ok()?;
+    wait_for("the item on the other node, escaped", secs(20), async || {
+        let page = http_request(mesh.nodes[1].ingress(), "localhost", "/todo", "").await.ok()?;
         page.text().contains("<span>&lt;b&gt;milk</span>").then_some(())
     })
     .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_image_store_of_the_examples_shows_pictures_on_another_node_and_takes_nothing_else() {
-    let Some(folder) = built() else { return };
-    let _turn = turn().await;
-    let mesh = two_nodes().await;
+async fn image_example_serves_images_through_another_node_and_rejects_other_files() {
+    let Some(dir) = built_dir() else { return };
+    let _permit = acquire_permit().await;
+    let mesh = start_two_nodes().await;
     let manifest = concat!(env!("CARGO_MANIFEST_DIR"), "/../examples/images/images.yaml");
-    let component = folder.join("javascript-images.wasm");
+    let component = dir.join("javascript-images.wasm");
     let text = std::fs::read_to_string(manifest).unwrap();
     mesh.nodes[0].deploy(&text.replace("target/images.wasm", component.to_str().unwrap())).await;
     let (here, there) = (mesh.nodes[0].ingress(), mesh.nodes[1].ingress());
     let picture = [&b"\x89PNG\r\n\x1a\n"[..], &vec![7; 3 << 20]].concat();
-    // As curl sends it.
-    let kept = web_put(here, "localhost", "/images/%3Cb%3Ecat.png", picture.clone()).await.unwrap();
-    assert_eq!(kept.status, 201, "{}", kept.text());
-    let shown = web(there, "localhost", "/images/%3Cb%3Ecat.png", "").await.unwrap();
+    // Upload with PUT, as curl does.
+    let stored = http_put(here, "localhost", "/images/%3Cb%3Ecat.png", picture.clone()).await.unwrap();
+    assert_eq!(stored.status, 201, "{}", stored.text());
+    let shown = http_request(there, "localhost", "/images/%3Cb%3Ecat.png", "").await.unwrap();
     assert!(shown.status == 200 && shown.body == picture, "{} {}", shown.status, shown.body.len());
     assert_eq!(
         (shown.header("content-type"), shown.header("x-content-type-options")),
         ("image/png", "nosniff")
     );
-    let page = web(there, "localhost", "/images", "").await.unwrap();
+    let page = http_request(there, "localhost", "/images", "").await.unwrap();
     assert!(
         page.text().contains("<b title=\"&#60;b&#62;cat.png\">&#60;b&#62;cat.png</b>"),
         "{}",
         page.text()
     );
     assert!(page.header("content-security-policy").contains("default-src 'none'"));
-    // As a browser sends its form.
+    // Upload with a form, as a browser does.
     let form = |name: &str, content: &[u8]| {
         let head =
             format!("--x\r\ncontent-disposition: form-data; name=\"picture\"; filename=\"{name}\"\r\n\r\n");
         [head.as_bytes(), content, b"\r\n--x--\r\n"].concat()
     };
-    let sent = web_form(here, "localhost", "/images", "x", form("dog.gif", b"GIF89a...")).await.unwrap();
+    let sent =
+        http_post_form(here, "localhost", "/images", "x", form("dog.gif", b"GIF89a...")).await.unwrap();
     assert_eq!((sent.status.as_u16(), sent.header("location")), (303, "/images"), "{}", sent.text());
     let script =
-        web_form(here, "localhost", "/images", "x", form("dog.gif", b"<script>alert(1)</script>")).await;
+        http_post_form(here, "localhost", "/images", "x", form("dog.gif", b"<script>alert(1)</script>"))
+            .await;
     assert_eq!(script.unwrap().status, 415);
-    assert!(web(there, "localhost", "/images/dog.gif", "").await.unwrap().text().starts_with("GIF89a"));
-    let deleted = web_method(there, "localhost", "DELETE", "/images/dog.gif").await.unwrap();
+    assert!(
+        http_request(there, "localhost", "/images/dog.gif", "").await.unwrap().text().starts_with("GIF89a")
+    );
+    let deleted = http_with_method(there, "localhost", "DELETE", "/images/dog.gif").await.unwrap();
     assert_eq!(deleted.status, 200, "{}", deleted.text());
-    assert_eq!(web(here, "localhost", "/images/dog.gif", "").await.unwrap().status, 404);
+    assert_eq!(http_request(here, "localhost", "/images/dog.gif", "").await.unwrap().status, 404);
 }
 
-/// The core module of a guest, with its type as `wasm-tools component embed` adds it.
-fn embedded(guest: &[u8]) -> Vec<u8> {
+/// Extracts a guest's core module, and embeds its component type as `wasm-tools component embed` does.
+fn module_with_embedded_type(guest: &[u8]) -> Vec<u8> {
     let DecodedWasm::Component(resolve, world) = wit_component::decode(guest).unwrap() else {
         panic!("no component")
     };
@@ -185,18 +193,18 @@ fn embedded(guest: &[u8]) -> Vec<u8> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_core_module_that_carries_its_component_type_is_deployed_and_answers() {
-    let _turn = turn().await;
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("library.wasm");
-    std::fs::write(&file, embedded(&component_bytes("hello-http"))).unwrap();
+async fn core_module_with_an_embedded_component_type_is_deployed_and_responds() {
+    let _permit = acquire_permit().await;
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("library.wasm");
+    std::fs::write(&file, module_with_embedded_type(&component_bytes("hello-http"))).unwrap();
     let mesh = Mesh::with_both_routes(&file, &[], "", "").await;
-    assert_eq!(mesh.nodes[0].answers(ROUTES[1], secs(20)).await, "Hello from the mesh: GET /\n");
+    assert_eq!(mesh.nodes[0].wait_for_response(ROUTES[1], secs(20)).await, "Hello from the mesh: GET /\n");
 }
 
-/// As AssemblyScript's allocator does: all memory above its data is its heap, also after it grew. It prints its second
-/// argument, three letters, and its own data, from buffers that it copied there.
-const TAKES_ALL_MEMORY: &str = r#"(module
+/// A module that, like AssemblyScript's allocator, uses all memory above its data as heap, even after the
+/// memory grows. It prints its three-letter second argument and its own data from buffers on that heap.
+const USES_ALL_MEMORY_WAT: &str = r#"(module
   (import "wasi_snapshot_preview1" "args_sizes_get" (func $sizes (param i32 i32) (result i32)))
   (import "wasi_snapshot_preview1" "args_get" (func $args (param i32 i32) (result i32)))
   (import "wasi_snapshot_preview1" "fd_write" (func $write (param i32 i32 i32 i32) (result i32)))
@@ -215,18 +223,19 @@ const TAKES_ALL_MEMORY: &str = r#"(module
     (drop (call $write (i32.const 1) (i32.const 16) (i32.const 2) (i32.const 8)))))"#;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_program_for_preview_1_may_take_all_its_memory_for_its_heap() {
-    let _turn = turn().await;
+async fn preview_1_program_may_use_all_its_memory_as_heap() {
+    let _permit = acquire_permit().await;
     let mesh = Mesh::start(&[("n1", &[])]).await;
     let file = mesh.root.path().join("heap.wasm");
-    std::fs::write(&file, wat::parse_str(TAKES_ALL_MEMORY).unwrap()).unwrap();
-    let said = mesh.nodes[0].run(&["job", "run", file.to_str().unwrap(), "--", "ran"]).await;
-    assert_eq!(said.ok(), "ran whole\n");
+    std::fs::write(&file, wat::parse_str(USES_ALL_MEMORY_WAT).unwrap()).unwrap();
+    let output = mesh.nodes[0].run(&["job", "run", file.to_str().unwrap(), "--", "ran"]).await;
+    assert_eq!(output.ok(), "ran whole\n");
 }
 
-/// Reads and writes no bytes, by each of the four functions, and ends with the number of the first call whose `errno` is
-/// wrong: 0 for what is open, 8 (`badf`) for what never was or is no more.
-const TRANSFERS_NOTHING: &str = r#"(module
+/// A module that makes zero-length reads and writes with each of the four functions. It exits with the number
+/// of the first call whose `errno` is wrong. The expected `errno` is 0 for an open descriptor, and 8 (`badf`)
+/// for an invalid or closed one.
+const ZERO_LENGTH_IO_WAT: &str = r#"(module
   (import "wasi_snapshot_preview1" "fd_read" (func $read (param i32 i32 i32 i32) (result i32)))
   (import "wasi_snapshot_preview1" "fd_write" (func $write (param i32 i32 i32 i32) (result i32)))
   (import "wasi_snapshot_preview1" "fd_pread" (func $pread (param i32 i32 i32 i64 i32) (result i32)))
@@ -248,10 +257,10 @@ const TRANSFERS_NOTHING: &str = r#"(module
       (call $pread (i32.const 1) (i32.const 0) (i32.const 0) (i64.const 0) (i32.const 16)))))"#;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_program_for_preview_1_learns_by_a_transfer_of_no_bytes_whether_a_descriptor_is_open() {
-    let _turn = turn().await;
+async fn preview_1_zero_length_io_reports_whether_a_descriptor_is_open() {
+    let _permit = acquire_permit().await;
     let mesh = Mesh::start(&[("n1", &[])]).await;
     let file = mesh.root.path().join("nothing.wasm");
-    std::fs::write(&file, wat::parse_str(TRANSFERS_NOTHING).unwrap()).unwrap();
+    std::fs::write(&file, wat::parse_str(ZERO_LENGTH_IO_WAT).unwrap()).unwrap();
     assert_eq!(mesh.nodes[0].run(&["job", "run", file.to_str().unwrap()]).await.ok(), "");
 }

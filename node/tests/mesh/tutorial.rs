@@ -1,15 +1,15 @@
-//! Runs the commands of the tutorial, and compares their output with the one that it shows.
+//! Runs the tutorial's commands, and compares their output with the output that the tutorial shows.
 
-use crate::support::{Mesh, ORBWEAVE, secs, turn};
+use crate::support::{Mesh, ORBWEAVE, acquire_permit, secs};
 use std::path::Path;
 use std::process::Stdio;
 
 const TUTORIAL: &str = include_str!("../../../docs/TUTORIAL.md");
 const PORTS: [&str; 4] = ["8080", "8084", "8088", "8092"];
-/// Precedes the output of each block of commands.
+/// Marker printed before the output of each block of commands.
 const SEPARATOR: &str = "--- next block ---";
 
-/// The blocks of commands, each with the text that its output must end with.
+/// Returns the blocks of commands, each with the text that its output must end with.
 fn steps() -> Vec<(&'static str, &'static str)> {
     let mut steps = Vec::new();
     for block in TUTORIAL.split("```").skip(1).step_by(2) {
@@ -23,13 +23,14 @@ fn steps() -> Vec<(&'static str, &'static str)> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_commands_of_the_tutorial_work_as_it_says() {
-    let _turn = turn().await;
+async fn tutorial_commands_produce_the_documented_output() {
+    let _permit = acquire_permit().await;
     let mesh = Mesh::prepare(&[("a", &[]), ("b", &[]), ("c", &[]), ("d", &[])]);
     let (root, steps) = (mesh.root.path(), steps());
     let script: Vec<String> =
         steps.iter().map(|(commands, _)| format!("echo '{SEPARATOR}'\n{commands}")).collect();
-    // Through variables, so that no replacement contains the text of a later one.
+    // Substitute variables instead of numbers, so that a later replacement cannot match the result of an
+    // earlier one.
     let script =
         PORTS.iter().fold(script.concat(), |script, port| script.replace(port, &format!("$PORT_{port}")));
     let stop = r#"trap 'for node in a b c d; do orbweave --dir $WORK/$node down || true; done >&2' EXIT"#;

@@ -1,15 +1,15 @@
-//! What services use of the world outside the mesh, with servers of the tests' own on loopback.
+//! Tests the access to external resources that `uses` grants, with test servers on loopback.
 
-use crate::support::{Mesh, Node, PASSWORD, Server, manifest, secs, turn, until, web};
+use crate::support::{Mesh, Node, PASSWORD, Server, acquire_permit, http_request, manifest, secs, wait_for};
 use std::io::{Read, Write};
 use std::net::TcpListener;
 use std::os::unix::fs::PermissionsExt;
 use std::time::{Duration, Instant};
 
-const PATIENCE: Duration = secs(60);
+const TIMEOUT: Duration = secs(60);
 
-/// Answers "hello" to every request, over one connection each.
-fn server() -> u16 {
+/// Starts an HTTP server that responds with "hello" and closes the connection. Returns its port.
+fn start_hello_server() -> u16 {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let port = listener.local_addr().unwrap().port();
     std::thread::spawn(move || {
@@ -23,21 +23,21 @@ fn server() -> u16 {
     port
 }
 
-/// The answer of a service once it has one.
-async fn answer(node: &Node, host: &str, path: &str) -> (u16, String) {
-    until(&format!("{host} answers"), PATIENCE, async || {
-        let answer = web(node.ingress(), host, path, "").await.ok()?;
-        // Until it runs somewhere, the ingress has no answer.
-        (!matches!(answer.status.as_u16(), 404 | 503)).then(|| (answer.status.as_u16(), answer.text()))
+/// Waits until the service at `host` responds, and returns the status and body.
+async fn fetch_when_ready(node: &Node, host: &str, path: &str) -> (u16, String) {
+    wait_for(&format!("{host} answers"), TIMEOUT, async || {
+        let response = http_request(node.ingress(), host, path, "").await.ok()?;
+        // The ingress returns 404 or 503 until a replica is running.
+        (!matches!(response.status.as_u16(), 404 | 503)).then(|| (response.status.as_u16(), response.text()))
     })
     .await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_service_sends_requests_where_its_manifest_and_its_node_allow() {
-    let _turn = turn().await;
+async fn outgoing_requests_need_permission_from_the_manifest_and_the_node() {
+    let _permit = acquire_permit().await;
     let mut mesh = Mesh::start(&[("n1", &[])]).await;
-    let port = server();
+    let port = start_hello_server();
     let fetch = |name: &str, uses: &str| {
         manifest(name, "fetch-url", &format!("uses: {{ {uses} }}\nroute: {{ host: {name}.mesh }}\n"))
     };
@@ -45,56 +45,56 @@ async fn a_service_sends_requests_where_its_manifest_and_its_node_allow() {
     node.deploy(&fetch("by-address", &format!("http: [\"127.0.0.1:{port}\"]"))).await;
     node.deploy(&fetch("by-name", &format!("http: [\"localhost:{port}\"]"))).await;
     let (here, other) = (format!("/http://127.0.0.1:{port}/"), format!("/http://127.0.0.1:{}/", port ^ 1));
-    let denied = answer(node, "by-address.mesh", &other).await;
+    let denied = fetch_when_ready(node, "by-address.mesh", &other).await;
     assert!(denied.0 == 502 && denied.1.contains("HttpRequestDenied"), "{denied:?}");
     let by_name = format!("/http://localhost:{port}/");
-    // Whatever a manifest names, the node itself is reached only where its operator allows it.
+    // Regardless of the manifest, loopback is reachable only if the node's operator allows it.
     for (host, path) in [("by-address.mesh", &here), ("by-name.mesh", &by_name)] {
-        let private = answer(node, host, path).await;
+        let private = fetch_when_ready(node, host, path).await;
         assert!(private.0 == 502 && private.1.contains("DestinationIpProhibited"), "{private:?}");
     }
     let described = node.run(&["describe", "by-address"]).await.ok();
     assert!(described.contains(&format!("May use      http 127.0.0.1:{port}\n")), "{described}");
 
-    // The log says what to write, and the node's operator may allow it.
+    // The log names the flag with which the node's operator can allow the address.
     let logged = node.run(&["logs", "by-name"]).await.ok();
     assert!(logged.contains("--allow-network"), "{logged}");
     let node = &mut mesh.nodes[0];
     node.kill();
     node.flags.extend(["--allow-network=127.0.0.0/8", "--allow-network=::1"].map(str::to_owned));
     node.up().await;
-    assert_eq!(answer(node, "by-name.mesh", &by_name).await, (200, "hello".to_owned()));
-    assert_eq!(answer(node, "by-address.mesh", &here).await, (200, "hello".to_owned()));
+    assert_eq!(fetch_when_ready(node, "by-name.mesh", &by_name).await, (200, "hello".to_owned()));
+    assert_eq!(fetch_when_ready(node, "by-address.mesh", &here).await, (200, "hello".to_owned()));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_import_that_needs_a_line_in_uses_is_refused_at_once_with_that_line() {
-    let _turn = turn().await;
+async fn import_missing_from_uses_is_rejected_immediately_with_the_line_to_add() {
+    let _permit = acquire_permit().await;
     let mesh = Mesh::start(&[("n1", &[])]).await;
     let node = &mesh.nodes[0];
     let path = mesh.root.path().join("service.yaml");
     let (path_text, write) = (path.to_str().unwrap(), |text: String| std::fs::write(&path, text).unwrap());
     let route = "route: { host: config.mesh }\n";
     write(manifest("config", "read-config", route));
-    let begun = Instant::now();
+    let started = Instant::now();
     let refused = node.run(&["deploy", "-f", path_text]).await.failed();
     assert!(refused.contains("say `uses: { config: { region: eu-central } }`"), "{refused}");
-    assert!(begun.elapsed() < secs(1), "{:?}", begun.elapsed());
+    assert!(started.elapsed() < secs(1), "{:?}", started.elapsed());
     write(manifest("config", "hello-http", &format!("uses: {{ http: [a.example] }}\n{route}")));
-    let idle = node.run(&["deploy", "-f", path_text]).await.failed();
-    assert!(idle.contains("`uses.http` is for a component that imports"), "{idle}");
+    let unused = node.run(&["deploy", "-f", path_text]).await.failed();
+    assert!(unused.contains("`uses.http` is for a component that imports"), "{unused}");
 
     write(manifest("config", "read-config", &format!("uses: {{ config: {{ region: here }} }}\n{route}")));
-    let planned = node.run(&["plan", "-f", path_text]).await.out;
+    let planned = node.run(&["plan", "-f", path_text]).await.stdout;
     assert!(planned.contains("spec.uses.config.region"), "{planned}");
     let deployed = node.run(&["deploy", "-f", path_text]).await.ok();
     assert!(deployed.contains("; may use config region\n"), "{deployed}");
-    assert_eq!(answer(node, "config.mesh", "/region").await, (200, "here\n".to_owned()));
-    // A change reaches what runs.
+    assert_eq!(fetch_when_ready(node, "config.mesh", "/region").await, (200, "here\n".to_owned()));
+    // A configuration change reaches the running service.
     write(manifest("config", "read-config", &format!("uses: {{ config: {{ region: there }} }}\n{route}")));
     node.run(&["deploy", "-f", path_text]).await.ok();
-    until("the new value", PATIENCE, async || {
-        (answer(node, "config.mesh", "/region").await.1 == "there\n").then_some(())
+    wait_for("the new value", TIMEOUT, async || {
+        (fetch_when_ready(node, "config.mesh", "/region").await.1 == "there\n").then_some(())
     })
     .await;
     let logged = node.run(&["logs", "config"]).await.ok();
@@ -102,10 +102,10 @@ async fn an_import_that_needs_a_line_in_uses_is_refused_at_once_with_that_line()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn replicas_on_two_nodes_share_a_store_and_nobody_is_told_its_password() {
+async fn replicas_on_two_nodes_share_a_store_without_revealing_its_password() {
     let Some(redis) = Server::redis() else { return };
     let port = redis.port;
-    let _turn = turn().await;
+    let _permit = acquire_permit().await;
     let flags: &[&str] = &["--allow-network=127.0.0.0/8"];
     let mesh = Mesh::start(&[("n1", flags), ("n2", flags)]).await;
     for node in &mesh.nodes {
@@ -121,22 +121,22 @@ async fn replicas_on_two_nodes_share_a_store_and_nobody_is_told_its_password() {
     );
     let spec = format!("replicas: 2\n{uses}\nroute: {{ host: visits.mesh }}\n");
     node.deploy(&manifest("visits", "counter", &spec)).await;
-    mesh.settled("visits", 2, &mesh.ids().await, PATIENCE).await;
+    mesh.wait_for_replicas("visits", 2, &mesh.ids().await, TIMEOUT).await;
     let mut counted = 0;
     for n in 0..20 {
-        let (_, text) = answer(&mesh.nodes[n % 2], "visits.mesh", "/").await;
+        let (_, text) = fetch_when_ready(&mesh.nodes[n % 2], "visits.mesh", "/").await;
         counted = text.trim().parse::<u64>().unwrap_or_else(|_| panic!("{text}"));
     }
     assert!(counted >= 20, "{counted}");
     let described = node.run(&["describe", "visits", "-o", "json"]).await.ok();
-    let told = [described, node.run(&["logs", "visits"]).await.ok(), node.run(&["events"]).await.ok()];
-    assert!(told[0].contains("\"login\""), "{}", told[0]);
-    assert!(told.iter().all(|text| !text.contains(PASSWORD)));
+    let outputs = [described, node.run(&["logs", "visits"]).await.ok(), node.run(&["events"]).await.ok()];
+    assert!(outputs[0].contains("\"login\""), "{}", outputs[0]);
+    assert!(outputs.iter().all(|text| !text.contains(PASSWORD)));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_tasks_of_a_job_use_what_its_manifest_names() {
-    let _turn = turn().await;
+async fn job_tasks_can_use_the_stores_in_their_manifest() {
+    let _permit = acquire_permit().await;
     let mesh = Mesh::start(&[("n1", &[])]).await;
     let program = concat!(env!("CARGO_MANIFEST_DIR"), "/wasm/tests/guests/built/try-stores.wasm");
     let job = |uses: &str| {
@@ -152,13 +152,13 @@ async fn the_tasks_of_a_job_use_what_its_manifest_names() {
     assert!(refused.contains("say `uses: { keyvalue: { default: memory } }`"), "{refused}");
     std::fs::write(&path, job("      uses: { keyvalue: { default: memory } }\n")).unwrap();
     assert_eq!(mesh.nodes[0].run(&["job", "run", "-f", path_text]).await.ok(), "2");
-    // Another job of the same program begins with an empty store.
+    // Another job with the same program starts with an empty store.
     assert_eq!(mesh.nodes[0].run(&["job", "run", "-f", path_text, "--name", "again"]).await.ok(), "2");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn jobs_keep_objects_in_a_folder_of_the_node_that_has_it() {
-    let _turn = turn().await;
+async fn jobs_store_objects_in_a_directory_on_the_node_that_provides_it() {
+    let _permit = acquire_permit().await;
     let photos = tempfile::tempdir().unwrap();
     let allowed = format!("--allow-folder=photos={}", photos.path().display());
     let mesh = Mesh::start(&[("n1", &[]), ("n2", &[&allowed])]).await;
@@ -176,9 +176,9 @@ async fn jobs_keep_objects_in_a_folder_of_the_node_that_has_it() {
     write("rust", program.as_ref(), "images, put, 2026/a.txt, hello");
     assert_eq!(mesh.nodes[0].run(&["job", "run", "-f", path_text]).await.ok(), "written");
     assert_eq!(std::fs::read_to_string(photos.path().join("2026/a.txt")).unwrap(), "hello");
-    let Some(built) = crate::toolchains::built() else { return };
+    let Some(built) = crate::toolchains::built_dir() else { return };
     write("python", &built.join("python-objects.wasm"), "images, b.txt, from Python");
-    let answer = mesh.nodes[0].run(&["job", "run", "-f", path_text]).await.ok();
-    assert!(answer.starts_with("python: [") && answer.trim_end().ends_with("] from Python"), "{answer}");
+    let output = mesh.nodes[0].run(&["job", "run", "-f", path_text]).await.ok();
+    assert!(output.starts_with("python: [") && output.trim_end().ends_with("] from Python"), "{output}");
     assert_eq!(std::fs::read_to_string(photos.path().join("b.txt")).unwrap(), "from Python");
 }

@@ -1,6 +1,7 @@
-//! The bytes of what nodes say to one another first, and on invocation streams, pinned.
-//! A change here is a change of the protocol: nodes of the version before must still
-//! read it. `UPDATE_GOLDEN=1` writes the files anew.
+//! Golden tests for the encoding of handshake messages and invocation streams.
+//!
+//! A change here is a protocol change: nodes of the previous version must still be able to decode it.
+//! `UPDATE_GOLDEN=1` regenerates the files.
 
 use minicbor::{Decode, Encode};
 use orbweave_golden::pinned;
@@ -18,7 +19,7 @@ fn hello() -> Hello {
 }
 
 #[test]
-fn what_is_said_at_the_door_has_the_bytes_that_it_always_had() {
+fn handshake_messages_keep_their_encoding() {
     let golden = pinned!("hello", &hello().encode());
     assert_eq!(Hello::decode(&golden), Ok(hello()));
     assert_eq!(mesh_of_hello(&golden), Ok(MeshId([3; 32])));
@@ -44,10 +45,10 @@ fn a_list_of_links_keeps_its_encoding() {
 }
 
 #[test]
-fn a_hello_of_a_later_version_is_read_for_what_is_known_of_it() {
+fn hello_of_a_later_version_is_decoded_without_its_unknown_fields() {
     #[derive(Encode)]
     #[cbor(map)]
-    struct Later {
+    struct FutureHello {
         #[n(0)]
         protocol: u32,
         #[n(1)]
@@ -58,7 +59,7 @@ fn a_hello_of_a_later_version_is_read_for_what_is_known_of_it() {
         #[n(40)]
         features: Vec<String>,
     }
-    let later = Later {
+    let later = FutureHello {
         protocol: 1,
         mesh: MeshId([3; 32]),
         certificate: b"a certificate".to_vec(),
@@ -67,7 +68,7 @@ fn a_hello_of_a_later_version_is_read_for_what_is_known_of_it() {
     assert_eq!(Hello::decode(&wire::encode(&later)), Ok(hello()));
 }
 
-async fn framed<T>(name: &str, head: T, max: usize)
+async fn assert_frame_encoding<T>(name: &str, head: T, max: usize)
 where
     T: Encode<()> + for<'b> Decode<'b, ()> + PartialEq + Debug,
 {
@@ -76,13 +77,13 @@ where
     for position in 0..golden.len() {
         let mut flipped = golden.clone();
         flipped[position] ^= 1;
-        // Whatever it is taken for, it is no panic.
+        // Decoding may succeed or fail, but must not panic.
         let _ = read_head::<T, _>("a head", &mut &flipped[..], max).await;
     }
 }
 
 #[tokio::test]
-async fn frames_of_requests_and_calls_have_the_bytes_that_they_always_had() {
+async fn request_and_call_frames_keep_their_encoding() {
     let headers = vec![
         Header { name: "content-type".to_owned(), value: b"text/plain".to_vec() },
         Header { name: "x-odd".to_owned(), value: vec![0xff, 0x00] },
@@ -98,12 +99,13 @@ async fn frames_of_requests_and_calls_have_the_bytes_that_they_always_had() {
         relays: None,
         https: None,
     };
-    framed("http-request", request.clone(), HEAD_BYTES_MAX).await;
-    framed("http-request-open", RequestHead { body_bytes: None, ..request }, HEAD_BYTES_MAX).await;
-    let answer = ResponseHead { status: Some(200), headers: Some(headers), failure: None };
-    framed("http-response", answer, HEAD_BYTES_MAX).await;
+    assert_frame_encoding("http-request", request.clone(), HEAD_BYTES_MAX).await;
+    assert_frame_encoding("http-request-open", RequestHead { body_bytes: None, ..request }, HEAD_BYTES_MAX)
+        .await;
+    let response = ResponseHead { status: Some(200), headers: Some(headers), failure: None };
+    assert_frame_encoding("http-response", response, HEAD_BYTES_MAX).await;
     let failure = Some(WireFailure { code: 3, text: "no answer within 1.5s".to_owned() });
-    framed(
+    assert_frame_encoding(
         "http-failure",
         ResponseHead { failure: failure.clone(), ..ResponseHead::default() },
         HEAD_BYTES_MAX,
@@ -118,27 +120,32 @@ async fn frames_of_requests_and_calls_have_the_bytes_that_they_always_had() {
         encoded: None,
         relays: None,
     };
-    framed("invoke-wave", call.clone(), INVOKE_BYTES_MAX).await;
+    assert_frame_encoding("invoke-wave", call.clone(), INVOKE_BYTES_MAX).await;
     let encoded = InvokeHead { wave: None, encoded: Some(b"\x03Ada".to_vec().into()), ..call };
-    framed("invoke-encoded", encoded, INVOKE_BYTES_MAX).await;
+    assert_frame_encoding("invoke-encoded", encoded, INVOKE_BYTES_MAX).await;
     let result = InvokeAnswer { wave: Some("\"Hello\"".to_owned()), ..InvokeAnswer::default() };
-    framed("invoke-result", result, INVOKE_BYTES_MAX).await;
-    framed("invoke-failure", InvokeAnswer { failure, ..InvokeAnswer::default() }, INVOKE_BYTES_MAX).await;
+    assert_frame_encoding("invoke-result", result, INVOKE_BYTES_MAX).await;
+    assert_frame_encoding(
+        "invoke-failure",
+        InvokeAnswer { failure, ..InvokeAnswer::default() },
+        INVOKE_BYTES_MAX,
+    )
+    .await;
 }
 
 #[tokio::test]
-async fn a_body_has_the_bytes_that_it_always_had() {
+async fn a_body_keeps_its_encoding() {
     let mut bytes = Vec::new();
     write_chunk(&mut bytes, b"first").await.unwrap();
     write_chunk(&mut bytes, b"second").await.unwrap();
     close_body(&mut bytes, true).await.unwrap();
     let golden = pinned!("http-body", &bytes);
     let mut read = &golden[..];
-    let mut pieces = Vec::new();
-    while let Some(piece) = read_chunk(&mut read).await.unwrap() {
-        pieces.push(piece);
+    let mut chunks = Vec::new();
+    while let Some(chunk) = read_chunk(&mut read).await.unwrap() {
+        chunks.push(chunk);
     }
-    assert_eq!(pieces, [&b"first"[..], b"second"]);
+    assert_eq!(chunks, [&b"first"[..], b"second"]);
     let mut aborted = Vec::new();
     close_body(&mut aborted, false).await.unwrap();
     assert!(read_chunk(&mut &pinned!("http-body-aborted", &aborted)[..]).await.is_err());

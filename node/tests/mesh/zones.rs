@@ -1,67 +1,67 @@
-//! Two zones of one mesh: what runs in one is reached from the other, and taken over when
-//! that one is lost.
+//! Tests of a mesh with two zones: a workload in one zone is reachable from the other, and fails over when
+//! its zone is lost.
 
-use crate::support::{Mesh, Node, manifest, secs, turn_alone, until};
+use crate::support::{Mesh, Node, acquire_all_permits, manifest, secs, wait_for};
 use orbweave_node::api::types::{ZoneState, ZoneView};
 
-/// A node sees these zones, each with its state and as many members.
-async fn sees(node: &Node, zones: &[(&str, ZoneState, u32)], within: std::time::Duration) {
+/// Waits until the node reports exactly these zones, each with the given state and member count.
+async fn wait_for_zones(node: &Node, zones: &[(&str, ZoneState, u32)], timeout: std::time::Duration) {
     let what = format!("{} sees {zones:?}", node.name);
-    until(&what, within, async || {
+    wait_for(&what, timeout, async || {
         let seen: Vec<ZoneView> = node.client.get("/v1/zones").await.ok()?;
-        let is = |(name, state, members): &(&str, ZoneState, u32)| {
+        let is_listed = |(name, state, members): &(&str, ZoneState, u32)| {
             seen.iter().any(|zone| zone.name == *name && zone.state == *state && zone.members == *members)
         };
-        (seen.len() == zones.len() && zones.iter().all(is)).then_some(())
+        (seen.len() == zones.len() && zones.iter().all(is_listed)).then_some(())
     })
     .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn two_zones_share_work_reach_one_another_and_outlive_each_other() {
-    let _turn = turn_alone().await;
+async fn two_zones_share_work_route_requests_and_survive_the_loss_of_a_zone() {
+    let _permit = acquire_all_permits().await;
     let (north, south): (&[&str], &[&str]) =
         (&["--zone", "north", "--label", "at=north"], &["--zone", "south", "--label", "at=south"]);
     let nodes = [("n1", north), ("n2", north), ("s1", south), ("s2", south), ("s3", south)];
     let mut mesh = Mesh::prepare(&nodes);
-    mesh.found().await;
+    mesh.init().await;
     let ticket = mesh.ticket(nodes.len() as u32 - 1, secs(600)).await;
     for node in &mut mesh.nodes[1..] {
         let name = node.name.clone();
         node.spawn(&["join", &ticket, "--name", &name]);
     }
     for node in &mut mesh.nodes[1..] {
-        node.ready().await;
+        node.wait_until_ready().await;
     }
     let alive = [("north", ZoneState::Alive, 2), ("south", ZoneState::Alive, 3)];
     for node in &mesh.nodes {
-        sees(node, &alive, secs(60)).await;
+        wait_for_zones(node, &alive, secs(60)).await;
         let seen: Vec<ZoneView> = node.get("/v1/zones").await;
         assert!(seen[0].own && seen[0].name.starts_with(&node.name[..1]), "{seen:?}");
     }
 
-    // One that may run in one zone alone is answered for in both.
+    // A workload that is restricted to one zone is reachable from both.
     let far = "replicas: 1\nplacement: { requires: [at=south] }\nroute: { host: far.mesh }\n";
     mesh.nodes[0].deploy(&manifest("far", "hello-http", far)).await;
     for node in &mesh.nodes {
-        node.answers("far.mesh", secs(60)).await;
+        node.wait_for_response("far.mesh", secs(60)).await;
     }
     let why = mesh.nodes[1].run(&["why", "far/0"]).await.ok();
     assert!(why.contains("runs in zone south"), "{why}");
-    let called = mesh.nodes[1].run(&["ps"]).await.ok();
-    assert!(called.contains("south"), "{called}");
+    let listing = mesh.nodes[1].run(&["ps"]).await.ok();
+    assert!(listing.contains("south"), "{listing}");
 
-    // Replicas are spread over both; when one zone is lost the other has all of them.
+    // Replicas are spread over both zones. When one zone is lost, the other runs all of them.
     let both = "replicas: 2\nroute: { host: both.mesh, idempotent: true }\n";
     mesh.nodes[0].deploy(&manifest("both", "hello-http", both)).await;
     for node in &mesh.nodes {
-        node.answers("both.mesh", secs(60)).await;
+        node.wait_for_response("both.mesh", secs(60)).await;
     }
     let running = |node: usize| {
         let mesh = &mesh;
         async move { mesh.nodes[node].holders("both").await.len() }
     };
-    until("one replica runs in each zone", secs(60), async || {
+    wait_for("one replica runs in each zone", secs(60), async || {
         (running(0).await == 1 && running(2).await == 1).then_some(())
     })
     .await;
@@ -70,31 +70,31 @@ async fn two_zones_share_work_reach_one_another_and_outlive_each_other() {
     }
     let lost = [("north", ZoneState::Alive, 2), ("south", ZoneState::Lost, 3)];
     for node in &mesh.nodes[..2] {
-        sees(node, &lost, secs(60)).await;
+        wait_for_zones(node, &lost, secs(60)).await;
     }
-    until("both replicas run in the zone that is left", secs(60), async || {
+    wait_for("both replicas run in the remaining zone", secs(60), async || {
         (mesh.nodes[0].holders("both").await.len() == 2).then_some(())
     })
     .await;
     for node in &mesh.nodes[..2] {
-        node.answers("both.mesh", secs(10)).await;
+        node.wait_for_response("both.mesh", secs(10)).await;
     }
 
-    // It comes back, and nothing runs twice for long.
+    // The lost zone returns, and the surplus replicas stop soon afterwards.
     for node in &mut mesh.nodes[2..] {
         node.up().await;
     }
     for node in &mesh.nodes {
-        sees(node, &alive, secs(90)).await;
+        wait_for_zones(node, &alive, secs(90)).await;
     }
-    until("two replicas are left", secs(90), async || {
+    wait_for("two replicas remain", secs(90), async || {
         let (north, south) =
             (mesh.nodes[0].holders("both").await.len(), mesh.nodes[2].holders("both").await.len());
         (north + south == 2).then_some(())
     })
     .await;
     for node in &mesh.nodes {
-        node.answers("far.mesh", secs(60)).await;
-        node.answers("both.mesh", secs(10)).await;
+        node.wait_for_response("far.mesh", secs(60)).await;
+        node.wait_for_response("both.mesh", secs(10)).await;
     }
 }

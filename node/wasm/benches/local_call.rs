@@ -1,9 +1,10 @@
-//! A local call against its limit: raw wasmtime with an `InstancePre`, the same
-//! component, the same code, the same engine configuration, in the same run. Against
-//! the synchronous call, which is the lower limit; the asynchronous one runs on a fiber,
-//! as calls of components do that import something.
+//! Benchmarks a local call against raw wasmtime with an `InstancePre`, using the same component, code and
+//! engine configuration in the same run.
 //!
-//! `cargo bench -p orbweave-wasm` (by hand; figures in docs/PERFORMANCE.md).
+//! The synchronous raw call is the lower bound. The asynchronous raw call runs on a fiber, as do calls to
+//! components that have imports.
+//!
+//! Run manually with `cargo bench -p orbweave-wasm`. Results are in docs/PERFORMANCE.md.
 
 #[path = "../tests/runtime/support.rs"]
 #[allow(dead_code)]
@@ -18,8 +19,8 @@ use wasmtime::component::{Component, ComponentExportIndex, InstancePre, Linker};
 use wasmtime::{Config, Enabled, Engine, InstanceAllocationStrategy, PoolingAllocationConfig, Store};
 
 const ROUNDS: usize = 50_000;
-const WITHIN: Duration = Duration::from_secs(1);
-/// The committed component, and its function from a string to a string.
+const CALL_TIMEOUT: Duration = Duration::from_secs(1);
+/// The checked-in component to benchmark. Its function takes and returns a string.
 const COMPONENT: &str = "greeter";
 const INTERFACE: &str = "orbweave:examples/greeter";
 const FUNCTION: &str = "greet";
@@ -51,24 +52,25 @@ async fn raw_async(pre: &InstancePre<()>, greet: ComponentExportIndex) -> String
     greet.call_async(&mut store, (TEXT,)).await.unwrap().0
 }
 
-/// Interleaved, so that what disturbs one disturbs the other.
-async fn ratio(
+/// Returns the median durations of `baseline` and `ours`. Their calls are interleaved, so that noise affects
+/// both equally.
+async fn compare_medians(
     rounds: usize,
-    mut limit: impl AsyncFnMut() -> String,
+    mut baseline: impl AsyncFnMut() -> String,
     mut ours: impl AsyncFnMut() -> usize,
 ) -> (Duration, Duration) {
-    let (mut of_limit, mut of_ours) = (Vec::with_capacity(rounds), Vec::with_capacity(rounds));
+    let (mut baseline_times, mut our_times) = (Vec::with_capacity(rounds), Vec::with_capacity(rounds));
     for _ in 0..rounds {
-        let begun = Instant::now();
-        drop(limit().await);
-        of_limit.push(begun.elapsed());
-        let begun = Instant::now();
+        let started = Instant::now();
+        drop(baseline().await);
+        baseline_times.push(started.elapsed());
+        let started = Instant::now();
         ours().await;
-        of_ours.push(begun.elapsed());
+        our_times.push(started.elapsed());
     }
-    of_limit.sort();
-    of_ours.sort();
-    (of_limit[rounds / 2], of_ours[rounds / 2])
+    baseline_times.sort();
+    our_times.sort();
+    (baseline_times[rounds / 2], our_times[rounds / 2])
 }
 
 fn main() -> ExitCode {
@@ -89,8 +91,8 @@ fn main() -> ExitCode {
     let greet = component.get_export_index(Some(&interface), FUNCTION).unwrap();
     let pre = Linker::<()>::new(&engine).instantiate_pre(&component).unwrap();
 
-    let encoded = async || service.call_encoded(id, &params, WITHIN).await.unwrap().len();
-    let in_wave = async || service.call(FUNCTION, &wave, WITHIN).await.unwrap().len();
+    let encoded = async || service.call_encoded(id, &params, CALL_TIMEOUT).await.unwrap().len();
+    let in_wave = async || service.call(FUNCTION, &wave, CALL_TIMEOUT).await.unwrap().len();
     let sync = async || raw_sync(&pre, greet);
     let fiber = async || raw_async(&pre, greet).await;
     let mut criterion = Criterion::default().configure_from_args();
@@ -98,17 +100,17 @@ fn main() -> ExitCode {
     criterion.bench_function("raw wasmtime, asynchronous", |b| b.to_async(&runtime).iter(fiber));
     criterion.bench_function("service, encoded", |b| b.to_async(&runtime).iter(encoded));
     criterion.bench_function("service, WAVE", |b| b.to_async(&runtime).iter(in_wave));
-    // All within the runtime, where a node's calls are: entering it is no part of a call.
+    // Measure inside the tokio runtime, as on a node, so that the cost of entering the runtime is excluded.
     let ratios = runtime.block_on(async {
         [
-            ("encoded against synchronous", ratio(ROUNDS, sync, encoded).await),
-            ("encoded against asynchronous", ratio(ROUNDS, fiber, encoded).await),
-            ("WAVE against synchronous", ratio(ROUNDS, sync, in_wave).await),
+            ("encoded against synchronous", compare_medians(ROUNDS, sync, encoded).await),
+            ("encoded against asynchronous", compare_medians(ROUNDS, fiber, encoded).await),
+            ("WAVE against synchronous", compare_medians(ROUNDS, sync, in_wave).await),
         ]
     });
-    for (name, (limit, ours)) in ratios {
-        let times = ours.as_secs_f64() / limit.as_secs_f64();
-        println!("{name}: {ours:?} / {limit:?} = {times:.3}");
+    for (name, (baseline, ours)) in ratios {
+        let times = ours.as_secs_f64() / baseline.as_secs_f64();
+        println!("{name}: {ours:?} / {baseline:?} = {times:.3}");
     }
     ExitCode::SUCCESS
 }

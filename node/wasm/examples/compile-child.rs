@@ -1,5 +1,5 @@
-//! The smallest executable that can be a runtime's `compiler`: under `cargo test`
-//! the running executable is the test, which cannot be it.
+//! Minimal executable to use as a runtime's `compiler` in tests. Under `cargo test` the current executable is
+//! the test binary, which cannot act as the compiler.
 
 use std::process::ExitCode;
 
@@ -7,6 +7,9 @@ fn main() -> ExitCode {
     if std::env::args().nth(1).as_deref() == Some(orbweave_wasm::COMPILE_ARGUMENT) {
         return orbweave_wasm::compile_child_main();
     }
-    eprintln!("this is only for a runtime to start, as `compile-child {}`", orbweave_wasm::COMPILE_ARGUMENT);
+    eprintln!(
+        "this program is only meant to be started by a runtime, as `compile-child {}`",
+        orbweave_wasm::COMPILE_ARGUMENT
+    );
     ExitCode::FAILURE
 }

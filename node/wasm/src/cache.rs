@@ -1,21 +1,20 @@
-//! Compiled components on disk, each under a keyed MAC.
+//! On-disk cache of compiled components, each authenticated with a keyed MAC.
 //!
-//! Machine code is loaded as it stands: whoever can change a file here and have it
-//! accepted runs what he likes. So the whole file is authenticated under a key that
-//! only this user has, before a byte of it is looked at:
-//! `MAC (32) ‖ "owcache1" ‖ key (32) ‖ length of the code (8) ‖ code`.
+//! Machine code is loaded without validation, so an attacker who could get a modified file accepted could run
+//! arbitrary code. The whole file is therefore authenticated, with a key that only this user has, before any
+//! of it is parsed. The layout is: `MAC (32) ‖ "owcache1" ‖ key (32) ‖ length of the code (8) ‖ code`.
 //!
-//! Several nodes may use one directory at once, of this and of other versions. So a file
-//! appears whole or not at all, nobody removes what he did not find abandoned, and what
-//! is read goes on being read after it was removed.
+//! Several nodes, possibly of different versions, may use one directory concurrently. Files therefore appear
+//! atomically, another process's temporary and lock files are removed only if abandoned, and an open file
+//! remains readable after removal.
 
+mod compile_lock;
 mod reclaim;
 mod shared;
 mod store;
-mod turn;
 
-pub(crate) use store::Store;
-pub(crate) use turn::{Begun, Turn, Waited};
+pub(crate) use compile_lock::{CompileLock, LockAttempt, WaitOutcome};
+pub(crate) use store::CacheDirs;
 
 use crate::limit;
 use orbweave_model::Hash;
@@ -31,11 +30,11 @@ const MAGIC: &[u8; 8] = b"owcache1";
 const MAC_BYTES: usize = 32;
 const HEADER_BYTES: usize = MAC_BYTES + MAGIC.len() + 32 + 8;
 const SUFFIX: &str = "cwasm";
-const UNFINISHED_SUFFIX: &str = "tmp";
-/// A file that nobody has written to for so long will not be finished any more.
-const UNFINISHED_AGE_MAX: Duration = Duration::from_secs(600);
+const TEMP_SUFFIX: &str = "tmp";
+/// Time since the last write after which a temporary file is considered abandoned.
+const TEMP_FILE_AGE_MAX: Duration = Duration::from_secs(600);
 
-/// One directory of compiled components.
+/// A directory of compiled components.
 #[derive(Clone)]
 pub(crate) struct Cache {
     dir: PathBuf,
@@ -43,64 +42,66 @@ pub(crate) struct Cache {
     bytes_max: u64,
 }
 
-/// Why a file in the cache was not used.
+/// The error returned when a cache file fails authentication.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("it does not carry our MAC over these bytes")]
-pub(crate) struct Refused;
+#[error("the file's MAC or header is invalid")]
+pub(crate) struct InvalidMac;
 
 impl Cache {
-    /// A directory with a key that its user has from elsewhere. Made if it is not there.
+    /// Opens a cache directory with a MAC key supplied by the caller. Creates the directory if it does not
+    /// exist.
     pub(crate) fn open(dir: &Path, mac_key: [u8; 32], bytes_max: u64) -> io::Result<Self> {
         fs::create_dir_all(dir)?;
         Ok(Self { dir: dir.to_owned(), mac_key, bytes_max })
     }
 
-    /// The code under a key, if it is there and authentic. Any other file is removed.
+    /// Returns the code stored under `key`, if it exists and is authentic. A file that fails authentication
+    /// is removed.
     pub(crate) fn get(&self, key: &Hash) -> Option<Vec<u8>> {
         let path = self.path(key);
         let mut file = File::open(&path).ok()?;
         let mut bytes = Vec::new();
-        let most = limit::ARTEFACT_BYTES_MAX.saturating_add(HEADER_BYTES as u64);
-        (&mut file).take(most).read_to_end(&mut bytes).ok()?;
-        if let Err(refused) = check(&self.mac_key, key, &bytes) {
-            tracing::warn!(path = %path.display(), "a cached compilation is refused and made again: {refused}");
-            // Another node may have put a good one in its place by now.
-            if is_at(&file, &path) {
+        let max_bytes = limit::ARTEFACT_BYTES_MAX.saturating_add(HEADER_BYTES as u64);
+        (&mut file).take(max_bytes).read_to_end(&mut bytes).ok()?;
+        if let Err(refused) = verify_file(&self.mac_key, key, &bytes) {
+            tracing::warn!(path = %path.display(), "rejected a cached compilation; the component will be recompiled: {refused}");
+            // Another node may have replaced the file with a valid one in the meantime.
+            if is_same_file(&file, &path) {
                 let _ = fs::remove_file(&path);
             }
             return None;
         }
-        // The age that counts for eviction is that of the last use.
+        // Update the modification time, which eviction treats as the time of last use.
         let _ = file.set_modified(SystemTime::now());
         bytes.drain(..HEADER_BYTES);
         Some(bytes)
     }
 
-    /// Keeps code under a key, and makes room for it.
+    /// Stores `code` under `key`, and evicts other entries if the cache exceeds its size limit.
     pub(crate) fn put(&self, key: &Hash, code: &[u8]) -> io::Result<()> {
         let header = header(key, code);
         let mut mac = blake3::Hasher::new_keyed(&self.mac_key);
         mac.update(&header).update(code);
-        let unfinished = write_unfinished(&self.dir, key, &[mac.finalize().as_bytes(), &header, code])?;
-        fs::rename(&unfinished, self.path(key)).inspect_err(|_| drop(fs::remove_file(&unfinished)))?;
+        let temp_path = write_temp_file(&self.dir, key, &[mac.finalize().as_bytes(), &header, code])?;
+        fs::rename(&temp_path, self.path(key)).inspect_err(|_| drop(fs::remove_file(&temp_path)))?;
         File::open(&self.dir)?.sync_all()?;
-        self.tidy(Some(key))
+        self.evict(Some(key))
     }
 
-    /// Removes what nobody will finish, and the least recently used beyond the bound. Nodes that
-    /// do so at once choose the same files.
-    fn tidy(&self, keep: Option<&Hash>) -> io::Result<()> {
+    /// Removes abandoned files, and evicts the least recently used entries until the cache fits its size
+    /// limit. Nodes that do this concurrently choose the same files.
+    fn evict(&self, keep: Option<&Hash>) -> io::Result<()> {
         let mut files = Vec::new();
         for entry in fs::read_dir(&self.dir)?.flatten() {
-            let (path, Ok(about)) = (entry.path(), entry.metadata()) else { continue };
-            let Some((key, suffix)) = parts_of_name(&path) else { continue };
-            let used = about.modified().unwrap_or(SystemTime::UNIX_EPOCH);
+            let (path, Ok(metadata)) = (entry.path(), entry.metadata()) else { continue };
+            let Some((key, suffix)) = parse_file_name(&path) else { continue };
+            let used = metadata.modified().unwrap_or(SystemTime::UNIX_EPOCH);
             match suffix {
-                SUFFIX => files.push((used, path, about.len(), keep == Some(&key))),
-                UNFINISHED_SUFFIX if used.elapsed().is_ok_and(|age| age > UNFINISHED_AGE_MAX) => {
+                SUFFIX => files.push((used, path, metadata.len(), keep == Some(&key))),
+                TEMP_SUFFIX if used.elapsed().is_ok_and(|age| age > TEMP_FILE_AGE_MAX) => {
                     let _ = fs::remove_file(path);
                 }
-                turn::SUFFIX => turn::remove_abandoned(&path),
+                compile_lock::SUFFIX => compile_lock::remove_abandoned(&path),
                 _ => {}
             }
         }
@@ -123,13 +124,13 @@ impl Cache {
     }
 }
 
-/// Writes a file under a name that nobody looks for, durably and for this user alone.
-fn write_unfinished(dir: &Path, key: &Hash, parts: &[&[u8]]) -> io::Result<PathBuf> {
+/// Writes and syncs a uniquely named temporary file that only this user can access. Returns its path.
+fn write_temp_file(dir: &Path, key: &Hash, parts: &[&[u8]]) -> io::Result<PathBuf> {
     static WRITES: AtomicU64 = AtomicU64::new(0);
-    // In two containers that share a directory, both processes may have the same id.
+    // Processes in two Linux containers that share the directory may have the same PID.
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_nanos();
     let (pid, count) = (std::process::id(), WRITES.fetch_add(1, Relaxed));
-    let path = dir.join(format!("{key}.{pid}.{now}.{count}.{UNFINISHED_SUFFIX}"));
+    let path = dir.join(format!("{key}.{pid}.{now}.{count}.{TEMP_SUFFIX}"));
     let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path)?;
     let mut written = || {
         parts.iter().try_for_each(|part| file.write_all(part))?;
@@ -139,14 +140,15 @@ fn write_unfinished(dir: &Path, key: &Hash, parts: &[&[u8]]) -> io::Result<PathB
     Ok(path)
 }
 
-/// The key and the suffix of a file of the cache. All others in the directory are not ours.
-fn parts_of_name(path: &Path) -> Option<(Hash, &str)> {
+/// Parses the name of a cache file into its key and suffix. Returns `None` for files that do not belong to
+/// the cache.
+fn parse_file_name(path: &Path) -> Option<(Hash, &str)> {
     let (key, rest) = path.file_name()?.to_str()?.split_once('.')?;
     Some((key.parse().ok()?, rest.rsplit_once('.').map_or(rest, |(_, suffix)| suffix)))
 }
 
-/// Whether an open file is still what its path names.
-fn is_at(file: &File, path: &Path) -> bool {
+/// Returns whether `path` still refers to the open `file`.
+fn is_same_file(file: &File, path: &Path) -> bool {
     let (Ok(opened), Ok(named)) = (file.metadata(), fs::symlink_metadata(path)) else { return false };
     (opened.dev(), opened.ino()) == (named.dev(), named.ino())
 }
@@ -159,15 +161,15 @@ fn header(key: &Hash, code: &[u8]) -> [u8; HEADER_BYTES - MAC_BYTES] {
     header
 }
 
-/// Whether a whole file is what was written under this key by somebody who has the MAC's.
-fn check(mac_key: &[u8; 32], key: &Hash, file: &[u8]) -> Result<(), Refused> {
-    let (mac, rest) = file.split_first_chunk::<MAC_BYTES>().ok_or(Refused)?;
-    // blake3's comparison takes the same time wherever the first difference is.
+/// Verifies that `file` was written for `key` by a holder of `mac_key`.
+fn verify_file(mac_key: &[u8; 32], key: &Hash, file: &[u8]) -> Result<(), InvalidMac> {
+    let (mac, rest) = file.split_first_chunk::<MAC_BYTES>().ok_or(InvalidMac)?;
+    // blake3 compares hashes in constant time.
     if blake3::keyed_hash(mac_key, rest) != *mac {
-        return Err(Refused);
+        return Err(InvalidMac);
     }
-    let code = rest.get(HEADER_BYTES - MAC_BYTES..).ok_or(Refused)?;
-    if rest.starts_with(&header(key, code)) { Ok(()) } else { Err(Refused) }
+    let code = rest.get(HEADER_BYTES - MAC_BYTES..).ok_or(InvalidMac)?;
+    if rest.starts_with(&header(key, code)) { Ok(()) } else { Err(InvalidMac) }
 }
 
 #[cfg(test)]

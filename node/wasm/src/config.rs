@@ -1,133 +1,140 @@
-//! What a node decides about its runtime, and the bounds that nobody sets.
+//! Runtime configuration and fixed limits.
 
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// How a node runs components.
+/// Configuration of the runtime that runs a node's components.
 #[derive(Clone)]
 pub struct RuntimeConfig {
-    /// Where compiled components are kept. Created if it is not there.
+    /// Directory in which compiled components are cached. Created if it does not exist.
     pub cache_dir: PathBuf,
-    /// The key under which they are authenticated: drawn from the node's own key. A directory that
-    /// nodes share has a key of its own.
+    /// Key that authenticates cached components, derived from the node's own key. A cache directory shared
+    /// between nodes has its own key.
     pub mac_key: [u8; 32],
-    /// The executable that is spawned as `<compiler> __compile`: normally
-    /// `/proc/self/exe`, whose `main` then calls [`crate::compile_child_main`] first.
+    /// Executable that is spawned as `<compiler> __compile`. Normally `/proc/self/exe`, whose `main` must
+    /// then call [`crate::compile_child_main`] first.
     pub compiler: PathBuf,
-    /// Memory that compiling one component may take.
+    /// Maximum memory for compiling one component.
     pub compile_memory_bytes: u64,
-    /// Processor time that compiling one component may take, all threads together; it counts in
-    /// whole seconds. How long that lasts depends on what else the machine does.
+    /// Maximum CPU time for compiling one component, summed over all threads and rounded up to whole seconds.
+    /// The elapsed time depends on the machine's load.
     pub compile_time: Duration,
-    /// Instances alive at once, over all services; at most [`limit::INSTANCES_MAX`].
+    /// Maximum number of concurrent instances across all services. At most [`limit::INSTANCES_MAX`].
     pub instances_max: u32,
 }
 
-/// What each instance of a service may use.
+/// Resource limits for the instances of a service.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct InstanceLimits {
-    /// Linear memory, all memories of the instance together.
+    /// Maximum linear memory of an instance, summed over all its memories.
     pub memory_bytes: u64,
-    /// How long one call may last, waiting included; a caller may ask for less.
+    /// Maximum duration of one call, including time spent waiting. A caller may request a shorter timeout.
     pub call_time: Duration,
-    /// Calls at once; more wait for their turn until their deadline.
+    /// Maximum number of concurrent calls. Further calls wait for a permit until their deadline.
     pub concurrent: u32,
 }
 
-/// Bounds that no configuration raises.
+/// Fixed limits that cannot be raised by configuration.
 pub mod limit {
     use std::time::Duration;
 
-    /// Instances alive at once: bounds the address space that the pool reserves.
+    /// Maximum number of concurrent instances. Limits the address space that the pool reserves.
     pub const INSTANCES_MAX: u32 = 1_024;
-    /// Core instances inside one component.
+    /// Maximum number of core instances in one component.
     pub const CORE_INSTANCES_PER_COMPONENT_MAX: u32 = 128;
-    /// Stacks for each instance whose tasks run concurrently, on the average.
+    /// Average number of stacks reserved for each instance that runs tasks concurrently.
     pub const STACKS_PER_CONCURRENT_INSTANCE: u32 = 4;
-    /// Tasks, streams and futures that one instance may have at once.
+    /// Maximum number of tasks, streams and futures that one instance may have at a time.
     pub const TASKS_MAX: usize = 1_024;
-    /// Linear memories of one component.
+    /// Maximum number of linear memories in one component.
     pub const MEMORIES_PER_COMPONENT_MAX: u32 = 4;
-    /// Tables of one component.
+    /// Maximum number of tables in one component.
     pub const TABLES_PER_COMPONENT_MAX: u32 = 32;
-    /// Elements of one table.
+    /// Maximum number of elements in one table.
     pub const TABLE_ELEMENTS_MAX: usize = 20_000;
-    /// Calls of one service that wait for a turn; the next one is refused at once.
+    /// Maximum number of calls per service that wait for a permit. Further calls are rejected immediately.
     pub const WAITING_MAX: u32 = 1_024;
-    /// Bytes that one host call may copy out of a guest.
+    /// Maximum number of bytes that one host call may copy out of a guest.
     pub const HOST_CALL_BYTES_MAX: usize = 32 * 1024 * 1024;
-    /// Host resources (streams, requests, timers …) that one instance may hold.
+    /// Maximum number of host resources (streams, requests, timers, etc.) that one instance may hold.
     pub const RESOURCES_MAX: usize = 4_096;
-    /// What a guest may write of a response's body before it hands the response over.
+    /// Maximum number of body bytes that a guest may write before it passes the response to the host.
     pub const EARLY_BODY_BYTES_MAX: usize = 16 * 1024 * 1024;
-    /// Messages of one instance whose bodies the host has at once; others wait to be read.
+    /// Maximum number of message bodies that the host buffers for one instance. Further messages wait to be
+    /// read.
     pub const MESSAGES_AT_ONCE_MAX: usize = 16;
-    /// Sockets that all guests together may hold: each takes an open file.
+    /// Maximum number of sockets across all guests. Each uses a file descriptor.
     pub const SOCKETS_MAX: usize = 256;
-    /// Sockets that one call may hold.
+    /// Maximum number of sockets that one call may hold.
     pub const SOCKETS_PER_CALL_MAX: usize = 64;
-    /// Values that one instance may have ready to be swapped, together.
+    /// Maximum total size of the values that one instance holds for pending compare-and-swap operations.
     pub const SWAPS_BYTES_MAX: usize = 16 * 1024 * 1024;
-    /// What one instance may write of objects before a container has them.
+    /// Maximum number of object bytes that one instance may write before passing the values to a container.
     pub const EARLY_OBJECT_BYTES_MAX: usize = 16 * 1024 * 1024;
-    /// What it may write at once of an object that a container takes.
+    /// Maximum number of bytes buffered for an object while it is streamed to a container, and therefore the
+    /// largest single write.
     pub const WRITTEN_AT_ONCE_MAX: usize = 64 * 1024;
-    /// Objects that one instance may write at once.
+    /// Maximum number of objects that one instance may write concurrently.
     pub const UPLOADS_AT_ONCE_MAX: usize = 16;
-    /// An object that is read at once and not as a stream.
+    /// Maximum size of an object that is read in one call rather than as a stream.
     pub const OBJECT_BYTES_AT_ONCE_MAX: usize = 16 * 1024 * 1024;
-    /// Names of objects that one answer lists, as they lie in memory.
+    /// Maximum in-memory size of the object names returned by one listing call.
     pub const NAMES_BYTES_AT_ONCE_MAX: usize = 16 * 1024 * 1024;
-    /// The name of an object.
+    /// Maximum length of an object name.
     pub const OBJECT_NAME_BYTES_MAX: usize = 1_024;
-    /// Objects that are deleted at once where a container is cleared.
+    /// Number of objects deleted per batch when a container is cleared.
     pub const DELETED_AT_ONCE_MAX: u64 = 1_000;
-    /// Files that all guests together may have open, where the process may have four times as many.
+    /// Maximum number of open files across all guests. Further capped at a quarter of the process's open file
+    /// limit.
     pub const FILES_OPEN_MAX: usize = 4_096;
-    /// Streams that one instance may have to read files, and to write them: the host has 64 KiB of each.
+    /// Maximum number of file read streams per instance, and likewise of write streams. The host buffers
+    /// 64 KiB for each.
     pub const FILE_STREAMS_MAX: usize = 64;
-    /// Folders that one instance may list at once: the host has all names of each.
+    /// Maximum number of directories that one instance may list concurrently. The host holds all entry names
+    /// of each in memory.
     pub const FILE_LISTS_MAX: usize = 16;
-    /// Files, folders and links in the scratch folders of one replica.
+    /// Maximum number of files, directories and links in the scratch directories of one replica.
     pub const SCRATCH_FILES_MAX: u64 = 10_000;
-    /// Files and empty folders that travel with a component.
+    /// Maximum number of files and empty directories that can be bundled with a component.
     pub const ASSETS_MAX: usize = 10_000;
-    /// Imports of one component.
+    /// Maximum number of imports of one component.
     pub const IMPORTS_MAX: usize = 1_000;
-    /// Missing imports that an error names.
+    /// Maximum number of missing imports listed in an error.
     pub const MISSING_IMPORTS_NAMED: usize = 32;
-    /// Random bytes that one host call hands out.
+    /// Maximum number of random bytes returned by one host call.
     pub const RANDOM_BYTES_MAX: u64 = 64 * 1024;
-    /// Headers of one request or response, as they lie in memory.
+    /// Maximum in-memory size of the headers of one request or response.
     pub const HEADER_BYTES_MAX: usize = 64 * 1024;
-    /// One piece of a guest's log; a line that is longer comes in several.
+    /// Maximum size of one chunk of a guest's log. Longer lines are split into several chunks.
     pub const LOG_LINE_BYTES_MAX: usize = 4 * 1024;
-    /// What guests of one service may write to its log a second, in the long run.
+    /// Maximum sustained rate at which the guests of one service may write to its log.
     pub const LOG_BYTES_PER_SECOND_MAX: u64 = 4 * 1024 * 1024;
-    /// What they may write at once, after they were quiet for some seconds.
+    /// Maximum burst of log output that the guests of one service may write after being idle for a few
+    /// seconds.
     pub const LOG_BURST_BYTES_MAX: u64 = 16 * 1024 * 1024;
-    /// What a line counts beside its bytes.
+    /// Overhead that each log line counts towards the rate limit, in addition to its length.
     pub const LOG_LINE_COST_BYTES: u64 = 64;
-    /// Lines of output a second and service: so many as are empty.
+    /// Maximum number of log lines per second and service, which is reached if all lines are empty.
     pub const LOG_LINES_PER_SECOND_MAX: u32 = (LOG_BYTES_PER_SECOND_MAX / LOG_LINE_COST_BYTES) as u32;
-    /// A node whose disk has less left keeps no more of what a program writes.
+    /// Minimum free disk space. Below this, a node stops storing data that programs write.
     pub const DISK_LEFT_BYTES_MIN: u64 = 512 * 1024 * 1024;
-    /// Components that compile at once.
+    /// Maximum number of components compiled concurrently.
     pub const COMPILES_MAX: usize = 2;
-    /// Machine code that the compile child may hand back for one component.
+    /// Maximum size of the machine code that the compiler child process may return for one component.
     pub const ARTEFACT_BYTES_MAX: u64 = 1024 * 1024 * 1024;
-    /// All compiled components in a cache, whoever shares it; the least recently used go first.
+    /// Maximum total size of the compiled components in a cache directory, across all nodes that share it.
+    /// The least recently used are evicted first.
     pub const CACHE_BYTES_MAX: u64 = 4 * 1024 * 1024 * 1024;
-    /// What a compile error may say.
+    /// Maximum length of a compile error message.
     pub const COMPILE_ERROR_BYTES_MAX: u64 = 16 * 1024;
-    /// What a trap may say.
+    /// Maximum length of a trap message.
     pub const TRAP_TEXT_BYTES_MAX: usize = 2 * 1024;
-    /// Arguments in WAVE.
+    /// Maximum length of arguments in WAVE syntax.
     pub const WAVE_BYTES_MAX: usize = 1024 * 1024;
-    /// Values (elements, fields …) that one encoded argument list may hold.
+    /// Maximum number of values (elements, fields, etc.) in one encoded argument list.
     pub const VALUES_MAX: usize = 1 << 18;
-    /// How deep encoded values may nest.
+    /// Maximum nesting depth of encoded values.
     pub const VALUE_DEPTH_MAX: usize = 64;
-    /// The step of the epoch clock. A guest runs one to two steps at a stretch.
+    /// Interval of the epoch clock. A guest runs uninterrupted for one to two intervals.
     pub const EPOCH_STEP: Duration = Duration::from_millis(1);
 }

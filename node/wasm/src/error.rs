@@ -1,138 +1,139 @@
-//! What can go wrong, and whose fault it is.
+//! Error types of the runtime.
 
 use orbweave_model::Hash;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// Why there is no runtime.
+/// An error that prevents the runtime from starting.
 #[derive(Debug, thiserror::Error)]
 pub enum RuntimeError {
     /// The cache directory cannot be used.
     #[error("the cache of compiled components at {} cannot be used: {source}", path.display())]
     Cache {
-        /// The directory.
+        /// Path of the cache directory.
         path: PathBuf,
-        /// What the operating system says.
+        /// The underlying I/O error.
         source: std::io::Error,
     },
-    /// wasmtime refused its configuration: most often too little address space.
+    /// wasmtime rejected its configuration, usually because there is too little address space.
     #[error("wasmtime cannot start: {0}")]
     Engine(String),
-    /// The threads that drive guests could not be started.
+    /// The threads that run guests could not be started.
     #[error("a runtime thread cannot start: {0}")]
     Thread(std::io::Error),
 }
 
-/// Why a component could not be made ready. Nothing of it ran.
+/// An error that occurred while loading a component. No guest code has run.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum LoadError {
-    /// It is no component that this wasmtime compiles.
+    /// This version of wasmtime cannot compile the component.
     #[error("component {component} does not compile: {why}")]
     Invalid {
-        /// Which.
+        /// Hash of the component.
         component: Hash,
-        /// What the compiler says.
+        /// The compiler's error message.
         why: String,
     },
-    /// The compiler passed its processor time.
+    /// The compiler exceeded its CPU time limit.
     #[error("component {component} had not compiled after {} s of processor time and was stopped", limit.as_secs_f32())]
     TooSlow {
-        /// Which.
+        /// Hash of the component.
         component: Hash,
-        /// The limit.
+        /// The CPU time limit.
         limit: Duration,
     },
-    /// The compiler passed its memory.
+    /// The compiler exceeded its memory limit.
     #[error("component {component} needs more than {} MiB to compile and was stopped", limit_bytes >> 20)]
     TooMuchMemory {
-        /// Which.
+        /// Hash of the component.
         component: Hash,
-        /// The limit.
+        /// The memory limit.
         limit_bytes: u64,
     },
-    /// Its machine code is larger than [`crate::limit::ARTEFACT_BYTES_MAX`].
+    /// The component's machine code is larger than [`crate::limit::ARTEFACT_BYTES_MAX`].
     #[error("component {component} compiles to more than {} MiB", crate::limit::ARTEFACT_BYTES_MAX >> 20)]
     TooLarge {
-        /// Which.
+        /// Hash of the component.
         component: Hash,
     },
-    /// The compile child itself failed: the node's fault, not the component's.
+    /// The compiler child process failed because of a problem with the node rather than the component.
     #[error("the compiler process failed on component {component}: {why}")]
     Compiler {
-        /// Which.
+        /// Hash of the component.
         component: Hash,
-        /// What happened.
+        /// Description of the failure.
         why: String,
     },
 }
 
-/// Why a loaded component cannot be served. Nothing of it ran.
+/// An error that prevents a loaded component from being started. No guest code has run.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum StartError {
-    /// It imports what the host does not grant.
-    #[error("{component} imports what this host does not grant: {}; granted are: {granted}", missing.join("; "))]
+    /// The component imports interfaces that the host does not grant.
+    #[error("{component} imports interfaces that this host does not grant: {}; granted interfaces: {granted}", missing.join("; "))]
     MissingImports {
         /// The release's name.
         component: String,
-        /// Each import, with the reason where there is one.
+        /// The missing imports, each with a reason if one is known.
         missing: Vec<String>,
         /// The interfaces that are granted.
         granted: String,
     },
-    /// An import has the right name and the wrong type.
+    /// An import has the right name but the wrong type.
     #[error("{component} cannot be linked: {why}")]
     Link {
         /// The release's name.
         component: String,
-        /// What the linker says.
+        /// The linker's error message.
         why: String,
     },
-    /// It asks for more than an instance may ever have.
+    /// The component requires more resources than an instance may have.
     #[error("{component} cannot run within its limits: {why}")]
     Limits {
         /// The release's name.
         component: String,
-        /// Which limit.
+        /// Description of the exceeded limit.
         why: String,
     },
 }
 
-/// Why a call gave no answer. The guest's instance is gone; its neighbours and the
-/// host are untouched. An error of the component's own interface is no `CallError`:
-/// it is the answer.
+/// An error that prevented a call from returning a result.
+///
+/// The guest's instance has been dropped; other instances and the host are unaffected. An error defined by
+/// the component's own interface is a normal result, not a `CallError`.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CallError {
-    /// No exported function goes by that name, or several do. Nothing ran.
+    /// The name matches no exported function, or more than one. No guest code has run.
     #[error("{0}")]
     NoSuchFunction(String),
-    /// The arguments or the request do not fit. Nothing ran.
+    /// The arguments or the request are invalid. No guest code has run.
     #[error("{0}")]
     BadArguments(String),
-    /// The guest trapped, or gave no usable answer.
+    /// The guest trapped, or returned no usable result.
     #[error("the component trapped: {0}")]
     Trapped(String),
-    /// The call passed its deadline and was stopped. It may have had effects.
-    #[error("the call passed its deadline and was stopped")]
+    /// The call exceeded its deadline and was stopped. It may have had side effects.
+    #[error("the call exceeded its deadline and was stopped")]
     DeadlineExceeded,
-    /// The guest asked for more memory than it may have, and then failed.
+    /// The guest requested more memory than its limit allows, and then failed.
     #[error("the component needs more than its {} MiB of memory", limit_bytes >> 20)]
     OutOfMemory {
-        /// Its limit.
+        /// The instance's memory limit.
         limit_bytes: u64,
     },
-    /// No instance came free before the deadline. Nothing ran.
+    /// No instance became available before the deadline. No guest code has run.
     #[error("no capacity: every instance was busy until the deadline")]
     NoCapacity,
-    /// The component answered the HTTP request with an error code instead of a response.
+    /// The component returned an error code instead of an HTTP response.
     #[error("the component refused the request: {0}")]
     Refused(String),
-    /// The host's own fault.
+    /// An internal error occurred in the host.
     #[error("the host failed: {0}")]
     Host(String),
 }
 
 impl CallError {
-    /// A word for it, stable over versions: for logs, metrics and other nodes.
+    /// Returns an error code that is stable across versions, for logs, metrics and other nodes.
     pub fn code(&self) -> &'static str {
         match self {
             CallError::NoSuchFunction(_) => "no-such-function",
@@ -146,26 +147,28 @@ impl CallError {
         }
     }
 
-    /// The replica was ended under the call.
-    pub(crate) fn replica_ended() -> Self {
-        CallError::Trapped(REPLICA_ENDED.to_owned())
+    /// Returns the error for a call whose replica was stopped while the call was running.
+    pub(crate) fn replica_stopped() -> Self {
+        CallError::Trapped(REPLICA_STOPPED.to_owned())
     }
 
-    /// Whether it was the host that ended the guest, which may do better elsewhere.
+    /// Returns whether the host stopped the guest, in which case the call may succeed on another replica.
     pub fn ended_by_host(&self) -> bool {
-        matches!(self, CallError::Trapped(why) if why == REPLICA_ENDED)
+        matches!(self, CallError::Trapped(why) if why == REPLICA_STOPPED)
     }
 
-    /// Whether the guest surely did nothing, so that another replica may be asked.
+    /// Returns whether the guest definitely did not run, so that the call can safely be retried on another
+    /// replica.
     pub fn nothing_ran(&self) -> bool {
         matches!(self, CallError::NoSuchFunction(_) | CallError::BadArguments(_) | CallError::NoCapacity)
     }
 }
 
-const REPLICA_ENDED: &str = "its replica was ended";
+const REPLICA_STOPPED: &str = "its replica was ended";
 
-/// Cuts a text to so many bytes, at a character.
-pub(crate) fn shortened(text: &str, bytes_max: usize) -> String {
+/// Truncates `text` to at most `bytes_max` bytes at a character boundary. Appends an ellipsis if anything was
+/// removed.
+pub(crate) fn truncate_text(text: &str, bytes_max: usize) -> String {
     let mut end = bytes_max.min(text.len());
     while !text.is_char_boundary(end) {
         end -= 1;

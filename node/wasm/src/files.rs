@@ -1,7 +1,8 @@
-//! Files of guests, by `wasi:filesystem`: scratch folders, and what came with their component.
+//! File access for guests through `wasi:filesystem`: scratch directories, and assets bundled with the
+//! component.
 //!
-//! wasmtime-wasi follows their paths and keeps them inside their folders. What is added here are bounds: on what a
-//! scratch folder holds, on files that are open, and on what the host has in memory of them.
+//! wasmtime-wasi resolves paths and confines guests to their directories. This module adds limits on the
+//! contents of scratch directories, the number of open files, and the host memory used for them.
 
 mod assets;
 mod open;
@@ -9,35 +10,35 @@ pub(crate) mod replica;
 pub(crate) mod scratch;
 mod space;
 
-pub(crate) use assets::Packed;
+pub(crate) use assets::PackedAssets;
 pub use assets::{AssetsError, pack_files};
 pub(crate) use replica::ReplicaFiles;
 pub use space::FileSpace;
 
 use std::sync::Arc;
 
-/// The files of one workload's guests.
+/// Provides the file system configuration for one workload's guests.
 pub trait Files: Send + Sync {
-    /// What they find now. As long as that does not change, it is the same `Arc`.
+    /// Returns the current mounts. The same `Arc` is returned as long as they do not change.
     fn mounts(&self) -> Arc<Mounts>;
-    /// Where the node keeps it.
+    /// Returns the area of the node's disk in which the files are stored.
     fn space(&self) -> Arc<FileSpace>;
 }
 
-/// What guests find, by absolute paths. Begin with the default, which is nothing.
+/// The absolute paths that guests can access. Start from the default, which mounts nothing.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub struct Mounts {
-    /// Folders that they may write to, empty but for copies of the assets that lie in them.
+    /// Writable directories. They start empty, except for copies of any assets under their paths.
     pub scratch: Vec<String>,
-    /// The bytes that all of these may hold together.
+    /// Maximum total size of all scratch directories.
     pub scratch_bytes_max: u64,
-    /// Folders and files that came with the component, which they only read.
+    /// Read-only directories and files that are bundled with the component.
     pub assets: Vec<String>,
 }
 
 impl Mounts {
-    /// Whether there is nothing.
+    /// Returns `true` if nothing is mounted.
     pub fn is_empty(&self) -> bool {
         self.scratch.is_empty() && self.assets.is_empty()
     }

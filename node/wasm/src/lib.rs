@@ -1,16 +1,15 @@
-//! Runs verified components on wasmtime, a fresh instance a call, inside limits.
+//! Runs verified components on wasmtime, with a fresh instance for each call and with resource limits.
 //!
-//! Nothing gets in but an [`orbweave_trust::Component`], which only verification
-//! makes. [`Runtime::load`] turns it into machine code in a child process with
-//! limits of its own (or takes it from a cache under a keyed MAC);
-//! [`Runtime::start`] checks what it imports against what the host grants and
-//! links it; [`Service`] then answers HTTP requests and calls of exported
-//! functions, each in an instance of its own that lives as long as the call.
+//! The only accepted input is an [`orbweave_trust::Component`], which can be obtained only through
+//! verification. [`Runtime::load`] compiles it in a resource-limited child process, or loads it from a cache
+//! that is authenticated with a keyed MAC. [`Runtime::start`] checks its imports against what the host
+//! grants, and links it. The resulting [`Service`] handles HTTP requests and calls to exported functions,
+//! each in its own instance that lives for the duration of the call.
 //!
-//! What a guest does stays with the guest: a trap, an endless loop or an endless
-//! appetite for memory ends its own call with a [`CallError`], and a call that has
-//! used up its first slice of a core goes on at low priority, with equal shares
-//! for all services ([`RuntimeConfig`] names the limits, `docs/RUNTIME.md` the reasons).
+//! Guests are isolated. A trap, an infinite loop or excessive memory use fails only the guest's own call,
+//! with a [`CallError`]. A call that uses up its first time slice continues at low priority, with CPU time
+//! shared equally among services. See [`RuntimeConfig`] for the limits and `docs/RUNTIME.md` for the
+//! rationale.
 //!
 //! ```no_run
 //! use orbweave_wasm::{InstanceLimits, Runtime, RuntimeConfig};

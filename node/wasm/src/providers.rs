@@ -1,5 +1,5 @@
-//! What guests may use of the world outside the mesh, each behind a narrow trait. Who provides it is
-//! the driver's business; what is not provided is absent or denied.
+//! Resources outside the mesh that guests may use, each behind a narrow trait. The driver supplies the
+//! providers; anything without a provider is absent or denied.
 
 pub(crate) mod blobstore;
 pub(crate) mod config;
@@ -18,47 +18,52 @@ use keyvalue::{Store, Stores};
 use network::Network;
 use std::sync::Arc;
 
-/// The providers of one workload. Begin with the default, which has none.
+/// The providers of one workload. Start from the default value, which has none.
 #[derive(Clone, Default)]
 #[non_exhaustive]
 pub struct Providers {
-    /// What `wasi:config` answers.
+    /// The configuration values for `wasi:config`.
     pub config: Option<Arc<dyn Config>>,
-    /// Who sends its HTTP requests.
+    /// The client for outgoing HTTP requests.
     pub http: Option<Arc<dyn HttpClient>>,
-    /// Where it may connect over TCP.
+    /// The policy for outgoing TCP connections.
     pub network: Option<Arc<dyn Network>>,
-    /// Its key-value stores.
+    /// The workload's key-value stores.
     pub stores: Option<Arc<dyn Stores>>,
-    /// Its containers of objects.
+    /// The workload's object containers.
     pub containers: Option<Arc<dyn Containers>>,
-    /// Its files.
+    /// The workload's files.
     pub files: Option<Arc<dyn Files>>,
 }
 
-/// The stores and containers that one call has opened. It keeps them though their providers are swapped meanwhile.
+/// The stores and containers that one call has opened. The call keeps them even if their providers are
+/// replaced while it runs.
 #[derive(Default)]
-pub(crate) struct Opened {
+pub(crate) struct OpenedBackends {
     stores: Vec<(String, Arc<dyn Store>)>,
     containers: Vec<(String, Arc<dyn Container>)>,
 }
 
-impl Opened {
+impl OpenedBackends {
     pub fn store(&mut self, providers: &Providers, name: &str) -> Option<Arc<dyn Store>> {
-        once(&mut self.stores, name, || providers.stores.as_ref()?.open(name))
+        get_or_open(&mut self.stores, name, || providers.stores.as_ref()?.open(name))
     }
 
     pub fn container(&mut self, providers: &Providers, name: &str) -> Option<Arc<dyn Container>> {
-        once(&mut self.containers, name, || providers.containers.as_ref()?.open(name))
+        get_or_open(&mut self.containers, name, || providers.containers.as_ref()?.open(name))
     }
 }
 
-fn once<T: Clone>(opened: &mut Vec<(String, T)>, name: &str, open: impl FnOnce() -> Option<T>) -> Option<T> {
-    if let Some((_, known)) = opened.iter().find(|(known, _)| known == name) {
-        return Some(known.clone());
+fn get_or_open<T: Clone>(
+    opened: &mut Vec<(String, T)>,
+    name: &str,
+    open: impl FnOnce() -> Option<T>,
+) -> Option<T> {
+    if let Some((_, existing)) = opened.iter().find(|(existing, _)| existing == name) {
+        return Some(existing.clone());
     }
     open().inspect(|new| opened.push((name.to_owned(), new.clone())))
 }
 
-/// An answer that comes later, or why there is none, in words.
+/// A boxed future that resolves to a value or an error message.
 pub type Later<T> = BoxFuture<'static, std::result::Result<T, String>>;

@@ -1,23 +1,23 @@
-//! From verified bytes to a service.
+//! The runtime, which compiles verified components and starts them as services.
 
-use crate::cache::Store;
+use crate::cache::CacheDirs;
 use crate::compile::loaded::Loaded;
-use crate::compile::loader::{Loader, Wanted, blocking};
-use crate::component::exports::Table;
+use crate::compile::loader::{LoadRequest, Loader, run_blocking};
+use crate::component::exports::ExportTable;
 use crate::component::imports;
 use crate::component::outline::Outline;
 use crate::config::{InstanceLimits, RuntimeConfig};
 use crate::cpu::fair::FairPool;
 use crate::cpu::ticker::Ticker;
 use crate::error::{LoadError, RuntimeError, StartError};
-use crate::files::Packed;
+use crate::files::PackedAssets;
 use crate::host::bindings::{HostBindings, Surroundings};
 use crate::host::engines::{Host, Hosts};
 use crate::host::{linker, links};
 use crate::instance::shared::RuntimeResources;
 use crate::instance::sockets;
 use crate::limit;
-use crate::service::{Given, Service};
+use crate::service::{Service, ServiceInputs};
 use crate::stdio::log::LogSink;
 use orbweave_model::Hash;
 use std::borrow::Cow;
@@ -29,14 +29,14 @@ use tokio::sync::Semaphore;
 use wasmtime::Engine;
 use wasmtime::component::Component;
 
-/// The purpose that distinguishes keys of the cache from every other BLAKE3 hash.
+/// Domain separation string that distinguishes cache keys from all other BLAKE3 hashes.
 const CACHE_KEY_CONTEXT: &str = "orbweave 2026 compiled component cache key v1";
-/// How often it is looked whether the last guest has ended.
-const LOOKS_FOR_THE_LAST: Duration = Duration::from_millis(10);
+/// Interval at which `finish` checks whether all guests have exited.
+const FINISH_POLL_INTERVAL: Duration = Duration::from_millis(10);
 const PAGE_BYTES: u64 = 64 * 1024;
 
-/// Everything that the services of one node share. Make it within a tokio runtime or
-/// before one; its calls need one.
+/// State shared by all services of one node. It may be created inside or outside a tokio runtime, but calls
+/// require one.
 pub struct Runtime {
     hosts: Hosts,
     loader: Loader,
@@ -45,71 +45,72 @@ pub struct Runtime {
 }
 
 impl Runtime {
-    /// A runtime with its threads: one for the epoch, one a core for guests that compute long.
+    /// Creates a runtime and starts its threads: one for the epoch ticker, and one per core for CPU-heavy
+    /// guests.
     pub fn new(config: RuntimeConfig) -> Result<Arc<Self>, RuntimeError> {
-        let store = Store::own(&config)
+        let store = CacheDirs::private(&config)
             .map_err(|source| RuntimeError::Cache { path: config.cache_dir.clone(), source })?;
         Self::with_store(config, store)
     }
 
-    /// The same, with compiled components in a directory that all nodes of this user on this
-    /// machine share: what one has compiled no other compiles again. Where there is none, or it
-    /// cannot be used, or others than this user could change what is in it, the runtime uses its
-    /// own `cache_dir`, and where that cannot be made it keeps none; the log says why.
+    /// Like [`Runtime::new`], but caches compiled components in `dir`, which all of this user's nodes on the
+    /// machine share, so that each component is compiled once. If `dir` is `None`, unusable or writable by
+    /// other users, the runtime falls back to its own `cache_dir`. If that cannot be created either, nothing
+    /// is cached. The reason is logged.
     pub fn with_shared_cache(config: RuntimeConfig, dir: Option<PathBuf>) -> Result<Arc<Self>, RuntimeError> {
-        let store = Store::shared(&config, dir);
+        let store = CacheDirs::shared(&config, dir);
         Self::with_store(config, store)
     }
 
-    fn with_store(config: RuntimeConfig, store: Store) -> Result<Arc<Self>, RuntimeError> {
-        let of_engine = |e: wasmtime::Error| RuntimeError::Engine(format!("{e:#}"));
+    fn with_store(config: RuntimeConfig, store: CacheDirs) -> Result<Arc<Self>, RuntimeError> {
+        let engine_error = |e: wasmtime::Error| RuntimeError::Engine(format!("{e:#}"));
         let instances = config.instances_max.clamp(1, limit::INSTANCES_MAX);
-        let hosts = Hosts::new(instances).map_err(of_engine)?;
+        let hosts = Hosts::new(instances).map_err(engine_error)?;
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         Ok(Arc::new(Self {
             loader: Loader::new(config, store),
             instances_max: instances,
             resources: Arc::new(RuntimeResources {
-                instances: Semaphore::new(instances as usize),
-                sockets: sockets::files(),
-                fair: FairPool::start(cores).map_err(RuntimeError::Thread)?,
+                instance_permits: Semaphore::new(instances as usize),
+                socket_permits: sockets::new_socket_semaphore(),
+                fair_pool: FairPool::start(cores).map_err(RuntimeError::Thread)?,
                 ticker: Ticker::start(&hosts.plain().engine).map_err(RuntimeError::Thread)?,
             }),
             hosts,
         }))
     }
 
-    /// Makes a verified component ready: from the cache, or by compiling it in a child.
+    /// Loads a verified component from the cache, or compiles it in a child process.
     pub async fn load(&self, component: &orbweave_trust::Component) -> Result<Loaded, LoadError> {
-        let begun = Instant::now();
+        let start = Instant::now();
         let statement = component.release().statement();
         let hash = statement.blake3;
-        let outline = Outline::of(component.bytes())
+        let outline = Outline::parse(component.bytes())
             .map_err(|e| LoadError::Invalid { component: hash, why: e.to_string() })?;
         let host = self
             .hosts
-            .of(outline.concurrent, &self.resources.ticker)
+            .get_or_create(outline.concurrent, &self.resources.ticker)
             .map_err(|why| LoadError::Compiler { component: hash, why })?;
-        let assets = outline.assets.clone().map(|at| Packed::new(component, at));
-        // The code compiles without the files behind it, and is known by what compiles.
+        let assets = outline.assets.clone().map(|location| PackedAssets::new(component, location));
+        // The code is compiled without the trailing assets, and is cached under the hash of that part alone.
         let mut code = hash;
         if let Some(packed) = assets.clone() {
-            code = blocking(hash, move || Hash::of(packed.code())).await?;
+            code = run_blocking(hash, move || Hash::of(packed.code())).await?;
         }
-        let wasm = assets.as_ref().map_or(component.bytes(), Packed::code);
-        let wanted = Wanted { key: cache_key(&code, host), component: hash, wasm };
+        let wasm = assets.as_ref().map_or(component.bytes(), PackedAssets::code);
+        let request = LoadRequest { key: cache_key(&code, host), component: hash, wasm };
         let engine = host.engine.clone();
         let ((component, bytes), from_cache) =
-            self.loader.load(wanted, move |code| deserialize(&engine, code)).await?;
-        let (name, compile, outline) = (statement.name.clone(), begun.elapsed(), Arc::new(outline));
-        Ok(Loaded { component, name, outline, assets, hash, from_cache, compile, bytes })
+            self.loader.load(request, move |code| deserialize(&engine, code)).await?;
+        let (name, compile_time, outline) = (statement.name.clone(), start.elapsed(), Arc::new(outline));
+        Ok(Loaded { component, name, outline, assets, hash, from_cache, compile_time, code_bytes: bytes })
     }
 
-    /// Waits until no guest runs. Calls that wait for their turn have it first: who takes all
-    /// places at once would stand before them.
+    /// Waits until no guest is running. Polls instead of acquiring all permits, which would block the calls
+    /// that are still waiting for one.
     pub async fn finish(&self) {
-        while self.resources.instances.available_permits() < self.instances_max as usize {
-            tokio::time::sleep(LOOKS_FOR_THE_LAST).await;
+        while self.resources.instance_permits.available_permits() < self.instances_max as usize {
+            tokio::time::sleep(FINISH_POLL_INTERVAL).await;
         }
     }
 
@@ -120,7 +121,7 @@ impl Runtime {
         self.loader.store().reclaim(live, unused_for);
     }
 
-    /// Links a component to what this host grants. Its instances begin with its calls.
+    /// Links a component to the interfaces that this host grants. Instances are created per call.
     pub fn start(
         self: &Arc<Self>,
         loaded: &Loaded,
@@ -131,7 +132,7 @@ impl Runtime {
         self.start_in(loaded, limits, env, logs, Surroundings::default())
     }
 
-    /// The same, with others who answer some of its imports, or with data of its own.
+    /// Like [`Runtime::start`], with links to other workloads or a slot store.
     pub fn start_in(
         self: &Arc<Self>,
         loaded: &Loaded,
@@ -143,7 +144,7 @@ impl Runtime {
         self.start_with(loaded, limits, env, logs, surroundings.into())
     }
 
-    /// The same with all that a host may answer.
+    /// Like [`Runtime::start`], with any of the bindings that a host can provide.
     pub fn start_with(
         self: &Arc<Self>,
         loaded: &Loaded,
@@ -153,57 +154,58 @@ impl Runtime {
         bindings: HostBindings<'_>,
     ) -> Result<Service, StartError> {
         let component = loaded.name.clone();
-        let missing = linker::missing(&loaded.outline.imports, &bindings);
+        let missing = linker::missing_imports(&loaded.outline.imports, &bindings);
         let HostBindings { links, data, messaging, providers } = bindings;
         if !missing.is_empty() {
             return Err(StartError::MissingImports {
                 component,
                 missing,
-                granted: imports::answered_packages(),
+                granted: imports::format_provided_packages(),
             });
         }
-        within_limits(&loaded.component, &limits)
+        check_limits(&loaded.component, &limits)
             .map_err(|why| StartError::Limits { component: component.clone(), why })?;
         let link =
             |e: wasmtime::Error| StartError::Link { component: component.clone(), why: format!("{e:#}") };
         let host = self
             .hosts
-            .of(loaded.outline.concurrent, &self.resources.ticker)
+            .get_or_create(loaded.outline.concurrent, &self.resources.ticker)
             .map_err(|e| link(wasmtime::Error::msg(e)))?;
         let mut linker = Cow::Borrowed(&host.linker);
         if crate::host::keyvalue::imports_spin_get_many(&loaded.component, &host.engine) {
             crate::host::keyvalue::link_spin_get_many(linker.to_mut()).map_err(link)?;
         }
         if !links.is_empty() {
-            linker =
-                Cow::Owned(links::linker(&linker, &loaded.component, &host.engine, links).map_err(link)?);
+            linker = Cow::Owned(
+                links::extend_linker(&linker, &loaded.component, &host.engine, links).map_err(link)?,
+            );
         }
         let pre = linker.instantiate_pre(&loaded.component).map_err(link)?;
-        let table = Table::of(&loaded.component, &host.engine);
+        let table = ExportTable::from_component(&loaded.component, &host.engine);
         let assets = loaded.assets.clone();
-        let given = Given { env, logs, data, messaging, providers, assets };
-        Service::new(Arc::clone(&self.resources), loaded, pre, table, limits, given).map_err(link)
+        let inputs = ServiceInputs { env, logs, data, messaging, providers, assets };
+        Service::new(Arc::clone(&self.resources), loaded, pre, table, limits, inputs).map_err(link)
     }
 }
 
-/// The name of a compilation: the component, and the engine that it is for.
+/// Returns the cache key for a component compiled for the engine of `host`.
 fn cache_key(component: &Hash, host: &Host) -> Hash {
     let mut key = blake3::Hasher::new_derive_key(CACHE_KEY_CONTEXT);
     key.update(component.as_bytes()).update(&host.compatibility);
     Hash(*key.finalize().as_bytes())
 }
 
-/// Refuses at the start what would fail at every call.
-fn within_limits(component: &Component, limits: &InstanceLimits) -> Result<(), String> {
+/// Rejects at start-up a component that would exceed its limits on every call.
+fn check_limits(component: &Component, limits: &InstanceLimits) -> Result<(), String> {
     if limits.concurrent == 0 {
-        return Err("it may have no instance at all".into());
+        return Err("its concurrency limit is zero".into());
     }
     let Some(needs) = component.resources_required() else {
         return Err("it imports core modules".into());
     };
     if needs.num_memories > limit::MEMORIES_PER_COMPONENT_MAX {
-        let most = limit::MEMORIES_PER_COMPONENT_MAX;
-        return Err(format!("it has {} memories, more than {most}", needs.num_memories));
+        let max = limit::MEMORIES_PER_COMPONENT_MAX;
+        return Err(format!("it has {} memories, more than {max}", needs.num_memories));
     }
     if needs.num_tables > limit::TABLES_PER_COMPONENT_MAX {
         return Err(format!(
@@ -212,24 +214,24 @@ fn within_limits(component: &Component, limits: &InstanceLimits) -> Result<(), S
             limit::TABLES_PER_COMPONENT_MAX
         ));
     }
-    let first_memory = needs.max_initial_memory_size.unwrap_or(0).saturating_mul(PAGE_BYTES);
-    if first_memory > limits.memory_bytes {
+    let initial_memory = needs.max_initial_memory_size.unwrap_or(0).saturating_mul(PAGE_BYTES);
+    if initial_memory > limits.memory_bytes {
         return Err(format!(
-            "it begins with {} KiB of memory, more than its {} KiB",
-            first_memory >> 10,
+            "its initial memory of {} KiB exceeds its limit of {} KiB",
+            initial_memory >> 10,
             limits.memory_bytes >> 10
         ));
     }
     Ok(())
 }
 
-/// Turns code that our own compile child made into a component.
+/// Deserializes machine code produced by our own compiler process.
 #[allow(unsafe_code)]
 fn deserialize(engine: &Engine, code: &[u8]) -> wasmtime::Result<(Component, u64)> {
-    // SAFETY: the bytes must come unchanged from `precompile_component`. They come
-    // over a pipe from the child that this process started, or from a file whose every
-    // byte was just checked against a MAC that only this user can make, over bytes
-    // that came from such a child. They lie in memory: nobody changes them after the check.
+    // SAFETY: the bytes must be the unmodified output of `precompile_component`. They come either through a
+    // pipe from the child that this process started, or from a cache file that such a child produced and
+    // whose entire content was just verified against a MAC that only this user can compute. They are held in
+    // memory, so they cannot change after the check.
     let component = unsafe { Component::deserialize(engine, code)? };
     Ok((component, code.len() as u64))
 }

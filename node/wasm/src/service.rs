@@ -1,4 +1,4 @@
-//! One component, linked and ready: what the node hands its calls to.
+//! A linked component that is ready to handle the node's calls.
 
 mod call;
 mod completion;
@@ -9,11 +9,11 @@ mod message;
 pub(crate) mod program;
 
 use crate::compile::loaded::Loaded;
-use crate::component::exports::{Exports, FunctionId, Table};
+use crate::component::exports::{ExportTable, Exports, FunctionId};
 use crate::config::InstanceLimits;
-use crate::cpu::offload::Patience;
+use crate::cpu::offload::DispatchPolicy;
 use crate::error::CallError;
-use crate::files::{Packed, ReplicaFiles};
+use crate::files::{PackedAssets, ReplicaFiles};
 use crate::instance::shared::{RuntimeResources, Shared};
 use crate::instance::state::State;
 use crate::providers::Providers;
@@ -29,7 +29,7 @@ use std::time::Duration;
 use tokio::sync::{Notify, Semaphore};
 use wasmtime::component::InstancePre;
 
-/// A started component. Clones are handles of the same service.
+/// A started component. Clones are handles to the same service.
 #[derive(Clone)]
 pub struct Service {
     pub(crate) shared: Arc<Shared>,
@@ -38,23 +38,23 @@ pub struct Service {
 
 /// The standard interfaces that the component exports.
 struct EntryPoints {
-    proxy: Option<Handler>,
+    http_handler: Option<Handler>,
     command: Option<Command>,
     message_handler: Option<MessageHandler>,
 }
 
-/// What its host gives a service's guests.
-pub(crate) struct Given {
+/// The environment and bindings that the host provides to a service's guests.
+pub(crate) struct ServiceInputs {
     pub env: Vec<(String, String)>,
     pub logs: LogSink,
     pub data: Option<Arc<dyn Data>>,
     pub messaging: Option<Arc<dyn Messaging>>,
     pub providers: Providers,
-    pub assets: Option<Packed>,
+    pub assets: Option<PackedAssets>,
 }
 
 impl Service {
-    /// No call takes longer, whatever its caller allows.
+    /// Returns the maximum duration of a call, regardless of the caller's timeout.
     pub fn call_time(&self) -> Duration {
         self.shared.limits.call_time
     }
@@ -63,82 +63,86 @@ impl Service {
         runtime: Arc<RuntimeResources>,
         loaded: &Loaded,
         pre: InstancePre<State>,
-        table: Table,
+        table: ExportTable,
         limits: InstanceLimits,
-        Given { env, logs, data, messaging, providers, assets }: Given,
+        ServiceInputs { env, logs, data, messaging, providers, assets }: ServiceInputs,
     ) -> wasmtime::Result<Self> {
-        let (proxy, command) = (Handler::of(&pre, &table)?, Command::of(&pre, &table)?);
-        let message_handler = MessageHandler::of(&pre, &table)?;
-        let turns = Semaphore::new(usize::try_from(limits.concurrent).unwrap_or(usize::MAX));
+        let (proxy, command) = (Handler::from_exports(&pre, &table)?, Command::from_exports(&pre, &table)?);
+        let message_handler = MessageHandler::from_exports(&pre, &table)?;
+        let call_permits = Semaphore::new(usize::try_from(limits.concurrent).unwrap_or(usize::MAX));
         let logs = Arc::new(Logs::new(logs));
         let (outstanding, share) = (AtomicU32::new(0), Arc::default());
-        // One with tasks of its own needs the event loop of its store from the start.
+        // A component with concurrent tasks needs its store's event loop from the start.
         let imports = pre.component().component_type().imports(pre.engine()).len();
         let imports_nothing = imports == 0 && !loaded.outline.concurrent;
         let shared = Shared {
             runtime,
             name: loaded.name.clone(),
             pre,
-            table,
+            export_table: table,
             limits,
             env,
             logs,
             data,
-            swaps: Arc::default(),
+            swap_lock: Arc::default(),
             messaging,
             providers,
             files: ReplicaFiles::new(assets),
-            turns,
+            call_permits,
             outstanding,
             share,
-            patience: Patience::default(),
+            dispatch_policy: DispatchPolicy::default(),
             imports_nothing,
-            ended: Notify::new(),
+            stop_signal: Notify::new(),
         };
-        let entry_points = Arc::new(EntryPoints { proxy, command, message_handler });
+        let entry_points = Arc::new(EntryPoints { http_handler: proxy, command, message_handler });
         Ok(Self { shared: Arc::new(shared), entry_points })
     }
 
-    /// Unpacks the files that came with it, if its guests may read them. Otherwise the first guest waits that looks for
-    /// them, and fails where the node has no room.
+    /// Unpacks the component's assets, if its guests may read them. If this is not called, the first guest
+    /// that accesses them waits for unpacking, and fails if the node lacks disk space.
     pub async fn unpack(&self) -> Result<(), String> {
         let Shared { files, providers, .. } = &*self.shared;
         let Some(provided) = &providers.files else { return Ok(()) };
-        files.unpacked(&**provided).await.map(drop).map_err(|e| format!("its files cannot be unpacked: {e}"))
+        files
+            .unpack_assets(&**provided)
+            .await
+            .map(drop)
+            .map_err(|e| format!("cannot unpack the component's files: {e}"))
     }
 
-    /// The name of its release.
+    /// Returns the name of the component's release.
     pub fn name(&self) -> &str {
         &self.shared.name
     }
 
-    /// From now on its guests' log goes here, byte for byte, and no more to the sink for lines that
-    /// it was started with. The first such sink stays.
+    /// Sends all further guest output to `chunks`, byte for byte, instead of the line sink that the service
+    /// was started with. Only the first call has an effect.
     pub fn log_to(&self, chunks: LogChunkSink) {
-        self.shared.logs.write_to(chunks);
+        self.shared.logs.set_chunk_sink(chunks);
     }
 
-    /// Takes no more calls, and ends those under way: a guest that waits at once, one that
-    /// computes at the end of its slice, one to two milliseconds later. Without this, calls
-    /// under way go on when the last handle but theirs is dropped.
+    /// Stops accepting calls and aborts those in progress. A waiting guest stops immediately; a running guest
+    /// stops at the end of its time slice, one to two milliseconds later. Without this, calls in progress
+    /// continue even after all other handles are dropped.
     pub fn end(&self) {
-        self.shared.turns.close();
-        self.shared.ended.notify_waiters();
+        self.shared.call_permits.close();
+        self.shared.stop_signal.notify_waiters();
     }
 
-    /// What it offers.
+    /// Returns the component's exports.
     pub fn exports(&self) -> &Exports {
-        &self.shared.table.exports
+        &self.shared.export_table.exports
     }
 
-    /// Calls that run or wait for their turn.
+    /// Returns the number of calls that are running or waiting for a permit.
     pub fn outstanding(&self) -> u32 {
         self.shared.outstanding.load(Relaxed)
     }
 
-    /// Finds a function: `package:ns/iface.func`, with or without the interface's
-    /// version, `iface.func` or `func`, as long as it is the only one of that name.
+    /// Looks up a function by name: `package:ns/iface.func` with or without the interface version,
+    /// `iface.func`, or `func`. The name must be unambiguous.
     pub fn resolve(&self, function: &str) -> Result<FunctionId, CallError> {
-        self.shared.table.resolve(function)
+        self.shared.export_table.resolve(function)
     }
 }

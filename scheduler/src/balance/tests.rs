@@ -3,23 +3,23 @@ use super::*;
 const IDLE: Candidate =
     Candidate { rtt_us: 1_000, outstanding: 0, local: false, failed_recently: false, untried: false };
 
-/// Of 10,000 draws, those that explore: they fall evenly on all.
-const EXPLORING: usize = 10_000 / EXPLORE_ONE_IN as usize;
+/// Expected number of exploring picks in 10,000. They are spread evenly over all replicas.
+const EXPLORING_PICKS: usize = 10_000 / EXPLORE_ONE_IN as usize;
 
-/// Even bits from a counter (splitmix64).
-fn bits(counter: u64) -> u64 {
+/// Derives uniformly random bits from a counter (splitmix64).
+fn random_bits(counter: u64) -> u64 {
     let mut z = counter.wrapping_mul(0x9e37_79b9_7f4a_7c15);
     z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
     z ^ (z >> 31)
 }
 
-fn share(candidates: &[Candidate], of: usize) -> usize {
-    (0..10_000).filter(|&i| pick(candidates, bits(i)) == Some(of)).count()
+fn count_picks(candidates: &[Candidate], index: usize) -> usize {
+    (0..10_000).filter(|&i| pick(candidates, random_bits(i)) == Some(index)).count()
 }
 
 #[test]
-fn no_candidate_gives_none_and_a_single_one_is_taken_even_if_it_failed() {
+fn no_candidates_yield_none_and_a_sole_candidate_is_picked_even_if_it_failed() {
     assert_eq!(pick(&[], 9), None);
     let failed = Candidate { failed_recently: true, ..IDLE };
     assert_eq!(pick(&[failed], 9), Some(0));
@@ -27,9 +27,9 @@ fn no_candidate_gives_none_and_a_single_one_is_taken_even_if_it_failed() {
 
 #[test]
 fn equal_replicas_share_calls_evenly() {
-    for of in 0..3 {
-        let got = share(&[IDLE; 3], of);
-        assert!((3_000..3_700).contains(&got), "replica {of} got {got} of 10,000");
+    for index in 0..3 {
+        let got = count_picks(&[IDLE; 3], index);
+        assert!((3_000..3_700).contains(&got), "replica {index} got {got} of 10,000");
     }
 }
 
@@ -37,51 +37,51 @@ fn equal_replicas_share_calls_evenly() {
 fn a_replica_that_failed_recently_is_avoided_while_there_is_another() {
     let failed = Candidate { failed_recently: true, ..IDLE };
     let busy = Candidate { outstanding: 500, ..IDLE };
-    assert_eq!(share(&[failed, busy], 0), 0);
-    assert_eq!(share(&[failed, failed, busy], 2), 10_000);
+    assert_eq!(count_picks(&[failed, busy], 0), 0);
+    assert_eq!(count_picks(&[failed, failed, busy], 2), 10_000);
 }
 
 #[test]
 fn the_busier_of_two_is_chosen_only_to_explore() {
     let busy = Candidate { outstanding: 3, ..IDLE };
-    assert!((1..EXPLORING).contains(&share(&[busy, IDLE], 0)));
+    assert!((1..EXPLORING_PICKS).contains(&count_picks(&[busy, IDLE], 0)));
 }
 
 #[test]
-fn a_replica_with_a_bad_round_trip_is_measured_again_now_and_then() {
+fn slow_replica_is_occasionally_measured_again() {
     let far = Candidate { rtt_us: 500_000, ..IDLE };
     let local = Candidate { rtt_us: 0, local: true, ..IDLE };
-    assert!((1..EXPLORING).contains(&share(&[far, IDLE, local], 0)));
+    assert!((1..EXPLORING_PICKS).contains(&count_picks(&[far, IDLE, local], 0)));
 }
 
 #[test]
-fn a_replica_that_was_never_asked_goes_first_one_call_at_a_time() {
+fn untried_replica_is_preferred_for_one_call_at_a_time() {
     let fresh = Candidate { rtt_us: 500_000, untried: true, ..IDLE };
-    assert_eq!(share(&[IDLE, fresh, IDLE], 1), 10_000);
-    let asked = Candidate { outstanding: 1, ..fresh };
-    assert!(share(&[IDLE, asked, IDLE], 1) < EXPLORING);
+    assert_eq!(count_picks(&[IDLE, fresh, IDLE], 1), 10_000);
+    let busy = Candidate { outstanding: 1, ..fresh };
+    assert!(count_picks(&[IDLE, busy, IDLE], 1) < EXPLORING_PICKS);
     let failed = Candidate { failed_recently: true, ..fresh };
-    assert_eq!(share(&[IDLE, failed, IDLE], 1), 0);
+    assert_eq!(count_picks(&[IDLE, failed, IDLE], 1), 0);
 }
 
 #[test]
-fn an_idle_local_replica_is_preferred_and_a_crowded_one_is_not() {
+fn local_replica_is_preferred_unless_overloaded() {
     let local = Candidate { rtt_us: 0, local: true, ..IDLE };
-    assert!(share(&[IDLE, local, IDLE], 1) > 10_000 - EXPLORING);
+    assert!(count_picks(&[IDLE, local, IDLE], 1) > 10_000 - EXPLORING_PICKS);
     let crowded = Candidate { outstanding: 100, ..local };
-    assert!(share(&[IDLE, crowded, IDLE], 1) < EXPLORING);
+    assert!(count_picks(&[IDLE, crowded, IDLE], 1) < EXPLORING_PICKS);
 }
 
 #[test]
-fn a_near_replica_takes_more_than_a_far_one_until_it_is_crowded() {
+fn near_replica_is_preferred_unless_overloaded() {
     let far = Candidate { rtt_us: 40_000, ..IDLE };
-    assert!(share(&[far, IDLE], 0) < EXPLORING);
+    assert!(count_picks(&[far, IDLE], 0) < EXPLORING_PICKS);
     let crowded = Candidate { outstanding: 40, ..IDLE };
-    assert!(share(&[far, crowded], 0) > 10_000 - EXPLORING);
+    assert!(count_picks(&[far, crowded], 0) > 10_000 - EXPLORING_PICKS);
 }
 
 #[test]
-fn extreme_numbers_of_a_peer_do_not_overflow() {
+fn extreme_values_do_not_overflow() {
     let extreme = Candidate { rtt_us: u32::MAX, outstanding: u32::MAX, ..IDLE };
     assert!(pick(&[extreme, extreme], u64::MAX).is_some());
     let mut typical = Typical::default();
@@ -92,7 +92,7 @@ fn extreme_numbers_of_a_peer_do_not_overflow() {
 }
 
 #[test]
-fn a_hedge_waits_three_times_the_typical_and_at_least_a_quarter_second() {
+fn hedge_delay_is_three_times_the_typical_latency_and_at_least_250_ms() {
     let mut fast = Typical::default();
     let mut slow = Typical::default();
     for _ in 0..200 {

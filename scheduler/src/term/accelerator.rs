@@ -1,19 +1,20 @@
-//! Accelerators, of which most nodes have none.
+//! Placement term for accelerators, which most nodes do not have.
 
-use super::{Term, Weigh};
+use super::{Scoring, Term};
 use crate::candidate::{Candidate, Choice};
 use crate::verdict::Verdict;
 
-/// What a thousandth of an accelerator counts that lies idle because of this replica.
-const IDLE: i64 = -500;
+/// Score per thousandth of an accelerator that this replica would leave idle.
+const IDLE_PENALTY: i64 = -500;
 
 pub(super) const TERM: Term = Term {
     name: "accelerator",
-    about: "it must have as much free as is needed; -500 for each thousandth that a replica without need of it leaves idle",
+    about: "the node must have enough free accelerator capacity; -500 for each free thousandth if the replica \
+         needs none",
     fits: Some(|choice, candidate| need(choice) <= free(candidate)),
     verdict: |choice, candidate| Verdict::Accelerator(need(choice), free(candidate)),
-    weigh: Weigh::Alone(
-        |choice, candidate| if need(choice) == 0 { IDLE * i64::from(free(candidate)) } else { 0 },
+    scoring: Scoring::ByNode(
+        |choice, candidate| if need(choice) == 0 { IDLE_PENALTY * i64::from(free(candidate)) } else { 0 },
     ),
 };
 
@@ -32,16 +33,16 @@ mod tests {
     use orbweave_model::Resources;
 
     #[test]
-    fn what_needs_one_goes_where_one_is_and_what_needs_none_elsewhere() {
+    fn accelerator_nodes_are_required_when_needed_and_avoided_otherwise() {
         let none = labels(&[]);
         let with = Resources { accelerator_milli: 1_000, ..FREE };
         let candidates = [candidate(1, &none), Candidate { free: with, ..candidate(2, &none) }];
         let need = |milli| Some(Resources { accelerator_milli: milli, ..SMALL });
-        let hungry = Sample { resources: need(500), ..Sample::default() };
-        assert_eq!(hungry.judge(&candidates), [Verdict::Accelerator(500, 0), Verdict::Fits]);
-        assert_eq!(hungry.shares("accelerator", &candidates), [0, 0]);
-        let greedy = Sample { resources: need(1_500), ..Sample::default() };
-        assert_eq!(greedy.judge(&candidates)[1], Verdict::Accelerator(1_500, 1_000));
+        let needs_half = Sample { resources: need(500), ..Sample::default() };
+        assert_eq!(needs_half.judge(&candidates), [Verdict::Accelerator(500, 0), Verdict::Fits]);
+        assert_eq!(needs_half.shares("accelerator", &candidates), [0, 0]);
+        let needs_too_much = Sample { resources: need(1_500), ..Sample::default() };
+        assert_eq!(needs_too_much.judge(&candidates)[1], Verdict::Accelerator(1_500, 1_000));
         assert_eq!(Sample::default().shares("accelerator", &candidates), [0, -500_000]);
     }
 }

@@ -1,11 +1,11 @@
-//! Workloads that do not share a node.
+//! Placement term for anti-affinity between workloads.
 
-use super::{Term, rule};
+use super::{Term, filter_term};
 use crate::verdict::Verdict;
 
-pub(super) const TERM: Term = rule(
+pub(super) const TERM: Term = filter_term(
     "apart",
-    "it must hold no workload that keeps apart from this one, on either's word",
+    "the node must not hold a workload that excludes this one, or that this one excludes",
     |_, candidate| candidate.conflict.is_none(),
     |_, candidate| Verdict::Apart(candidate.conflict.clone().unwrap_or_default()),
 );
@@ -17,7 +17,7 @@ mod tests {
     use crate::candidate::Candidate;
 
     #[test]
-    fn a_node_with_a_workload_to_keep_apart_from_is_refused() {
+    fn node_with_a_conflicting_workload_is_rejected() {
         let none = labels(&[]);
         let candidates =
             [candidate(1, &none), Candidate { conflict: Some("db".into()), ..candidate(2, &none) }];

@@ -1,20 +1,21 @@
-//! Interfaces that a component asks of its host, and that a node does not grant.
+//! Placement term that rejects nodes that deny an interface that the component imports.
 
-use super::{Term, rule};
+use super::{Term, filter_term};
 use crate::candidate::{Candidate, Choice};
 use crate::verdict::Verdict;
 
-pub(super) const TERM: Term = rule(
+pub(super) const TERM: Term = filter_term(
     "capability",
-    "it must grant the interfaces that the component imports",
-    |choice, candidate| denied(choice, candidate).is_none(),
+    "the node must grant the interfaces that the component imports",
+    |choice, candidate| first_denied_import(choice, candidate).is_none(),
     |choice, candidate| {
-        denied(choice, candidate).map_or(Verdict::Fits, |import| Verdict::Capability(import.to_owned()))
+        first_denied_import(choice, candidate)
+            .map_or(Verdict::Fits, |import| Verdict::Capability(import.to_owned()))
     },
 );
 
-/// The first interface that the component imports and the node denies.
-fn denied<'c>(choice: &'c Choice, candidate: &Candidate) -> Option<&'c str> {
+/// Returns the first interface that the component imports and the node denies.
+fn first_denied_import<'c>(choice: &'c Choice, candidate: &Candidate) -> Option<&'c str> {
     let denies = candidate.denies;
     if denies.is_empty() {
         return None;
@@ -23,8 +24,8 @@ fn denied<'c>(choice: &'c Choice, candidate: &Candidate) -> Option<&'c str> {
     imports.into_iter().find(|import| denies.iter().any(|denied| covers(denied, import)))
 }
 
-/// Whether what is denied is this interface, or its package, in any version:
-/// `wasi:sockets` covers `wasi:sockets/tcp@0.2.3`.
+/// Returns whether `denied` names this interface or its package, in any version: `wasi:sockets` covers
+/// `wasi:sockets/tcp@0.2.3`.
 fn covers(denied: &str, import: &str) -> bool {
     let rest = import.strip_prefix(denied);
     rest.is_some_and(|rest| rest.is_empty() || rest.starts_with(['/', '@']))

@@ -1,10 +1,10 @@
-//! Near the placer, where nothing else was asked to be near.
+//! Placement term that prefers nodes near the placer, in the absence of other proximity rules.
 
-use super::{Term, wish};
+use super::{Term, score_term};
 
-pub(super) const TERM: Term = wish(
+pub(super) const TERM: Term = score_term(
     "distance",
-    "-1 for each millisecond of round trip from the placer, at most -900; -500 where none was measured",
+    "-1 for each millisecond of round-trip time from the placer, at most -900; -500 if not measured",
     |_, candidate| -i64::from(candidate.rtt_us.unwrap_or(500_000) / 1_000).min(900),
 );
 
@@ -16,7 +16,7 @@ mod tests {
     use std::cmp::Reverse;
 
     #[test]
-    fn an_empty_place_comes_first_then_an_idle_then_a_ready_then_a_near_one() {
+    fn spread_outranks_load_then_readiness_then_distance() {
         let none = labels(&[]);
         let plain = |node| candidate(node, &none);
         let candidates = [

@@ -1,19 +1,19 @@
-//! Power, of which a node on a battery has only so much on average.
+//! Placement term for the average power budget of battery-powered nodes.
 
-use super::{Term, Weigh};
+use super::{Scoring, Term};
 use crate::candidate::{Candidate, Choice};
 use crate::verdict::Verdict;
 
-/// What a node on a budget counts: a battery is spared where mains do as well.
-const ON_A_BUDGET: i64 = -500;
+/// Score of a node with a power budget, so that an otherwise equal mains-powered node is preferred.
+const POWER_BUDGET_PENALTY: i64 = -500;
 
 pub(super) const TERM: Term = Term {
     name: "energy",
-    about: "its budget of power, if it has one, must have as much left as is needed; -500 if it has one",
+    about: "a node with a power budget must have enough of it left; -500 if the node has a budget",
     fits: Some(|choice, candidate| need(choice) <= free(candidate)),
     verdict: |choice, candidate| Verdict::Power(need(choice), free(candidate)),
-    weigh: Weigh::Alone(
-        |_, candidate| if candidate.free.power_milliwatt.is_some() { ON_A_BUDGET } else { 0 },
+    scoring: Scoring::ByNode(
+        |_, candidate| if candidate.free.power_milliwatt.is_some() { POWER_BUDGET_PENALTY } else { 0 },
     ),
 };
 
@@ -32,7 +32,7 @@ mod tests {
     use orbweave_model::Resources;
 
     #[test]
-    fn a_budget_admits_what_fits_in_it_and_mains_are_taken_first() {
+    fn power_budget_is_enforced_and_mains_power_is_preferred() {
         let none = labels(&[]);
         let budget = Resources { power_milliwatt: Some(1_000), ..FREE };
         let candidates = [candidate(1, &none), Candidate { free: budget, ..candidate(2, &none) }];

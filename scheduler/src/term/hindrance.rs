@@ -1,12 +1,12 @@
-//! What the placer knows of a node beyond its figures: it refused or failed a moment
-//! ago, leaves, or is out of reach.
+//! Placement term for temporary reasons to skip a node: it recently refused or failed the workload, is
+//! leaving, or is unreachable.
 
-use super::{Term, rule};
+use super::{Term, filter_term};
 use crate::verdict::Verdict;
 
-pub(super) const TERM: Term = rule(
+pub(super) const TERM: Term = filter_term(
     "hindrance",
-    "it must be in reach, stay, and not have refused or failed the workload a moment ago",
+    "the node must be reachable, not be leaving, and not have recently refused or failed the workload",
     |_, candidate| candidate.hindrance.is_none(),
     |_, candidate| candidate.hindrance.clone().unwrap_or(Verdict::Fits),
 );
@@ -18,7 +18,7 @@ mod tests {
     use crate::candidate::Candidate;
 
     #[test]
-    fn a_lasting_reason_is_named_before_a_passing_one() {
+    fn permanent_reason_is_reported_before_a_temporary_one() {
         let none = labels(&[]);
         let failed = || Candidate { hindrance: Some(Verdict::BackingOff), ..candidate(1, &none) };
         assert_eq!(Sample::default().judge(&[failed()]), [Verdict::BackingOff]);

@@ -1,17 +1,17 @@
-//! Conditions over labels, which all must hold.
+//! Placement term for required labels. All conditions must hold.
 
-use super::{Term, rule};
-use crate::candidate::{Choice, Place};
+use super::{Term, filter_term};
+use crate::candidate::{CandidateContext, Choice};
 use crate::verdict::Verdict;
 
-pub(super) const TERM: Term = rule(
+pub(super) const TERM: Term = filter_term(
     "label",
-    "its labels must satisfy what is required",
+    "the node's labels must satisfy the required conditions",
     |choice, candidate| choice.need.requires.matches(candidate.labels),
     verdict,
 );
 
-fn verdict(choice: &Choice, candidate: &Place) -> Verdict {
+fn verdict(choice: &Choice, candidate: &CandidateContext) -> Verdict {
     choice.need.requires.first_unmet(candidate.labels).map_or(Verdict::Fits, Verdict::Label)
 }
 
@@ -21,7 +21,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_first_condition_that_does_not_hold_is_named() {
+    fn first_unmet_condition_is_reported() {
         let sample = Sample { requires: "tier=edge, !spot".parse().unwrap(), ..Sample::default() };
         let (edge, cloud, spot) =
             (labels(&["tier=edge"]), labels(&["tier=cloud"]), labels(&["tier=edge", "spot=yes"]));

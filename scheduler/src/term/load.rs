@@ -1,8 +1,8 @@
-//! Fewer slots of any workload are better.
+//! Placement term that prefers nodes with fewer slots, across all workloads.
 
-use super::{Term, wish};
+use super::{Term, score_term};
 
 pub(super) const TERM: Term =
-    wish("load", "-1,000 for each slot of any workload that it holds", |_, candidate| {
+    score_term("load", "-1,000 for each slot that the node holds, of any workload", |_, candidate| {
         -1_000 * i64::from(candidate.load)
     });

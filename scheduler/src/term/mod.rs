@@ -1,6 +1,5 @@
-//! What speaks for and against a place, one file each: whether the place is out of the
-//! question, and what it counts in the score. A new one is a file here and a line in
-//! [`ALL`].
+//! Placement terms, one per file. A term can reject a candidate node, contribute to its score, or both. To
+//! add a term, add a file here and an entry to [`ALL`].
 
 mod accelerator;
 mod apart;
@@ -16,48 +15,48 @@ mod ready;
 mod resource;
 mod spread;
 
-use crate::candidate::{Candidate, Choice, Place};
+use crate::candidate::{Candidate, CandidateContext, Choice};
 use crate::verdict::Verdict;
 use serde::Serialize;
 
-/// One reason for or against a place.
+/// A placement rule that rejects or scores a candidate node.
 pub struct Term {
-    /// What it is called.
+    /// The term's name.
     pub name: &'static str,
-    /// What it counts, for people.
+    /// A human-readable description of the term.
     pub about: &'static str,
-    /// Whether the place is not out of the question; none where it never is. Asked of
-    /// every node, so without the words of a verdict.
-    pub(crate) fits: Option<fn(&Choice, &Place) -> bool>,
-    /// Why it is.
-    pub(crate) verdict: fn(&Choice, &Place) -> Verdict,
-    /// Its share of the score.
-    pub(crate) weigh: Weigh,
+    /// Returns whether the candidate is acceptable; `None` if the term never rejects. Called for every node,
+    /// so it does not build a verdict.
+    pub(crate) fits: Option<fn(&Choice, &CandidateContext) -> bool>,
+    /// Returns the reason for a rejection.
+    pub(crate) verdict: fn(&Choice, &CandidateContext) -> Verdict,
+    /// The term's contribution to the score.
+    pub(crate) scoring: Scoring,
 }
 
-/// What a term counts, and by what.
+/// How a term contributes to the score.
 #[derive(Clone, Copy)]
-pub(crate) enum Weigh {
-    /// Nothing.
-    Never,
-    /// By the node alone.
-    Alone(fn(&Choice, &Candidate) -> i64),
-    /// By where the workload's other replicas are. Never more than 0: a place that is no good
-    /// without it need not be looked up among them.
-    Among(fn(&Choice, &Place) -> i64),
+pub(crate) enum Scoring {
+    /// The term does not affect the score.
+    Unscored,
+    /// The score depends only on the node itself.
+    ByNode(fn(&Choice, &Candidate) -> i64),
+    /// The score depends on where the workload's other replicas are. It is never positive, so the lookup can
+    /// be skipped for a candidate that loses even without it.
+    ByReplicas(fn(&Choice, &CandidateContext) -> i64),
 }
 
-/// A term's share of one score.
+/// One term's contribution to a candidate's score.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 pub struct Share {
-    /// The term.
+    /// The term's name.
     pub name: &'static str,
-    /// What it counts here.
+    /// The amount added to the score.
     pub value: i64,
 }
 
-/// All terms. The first that refuses a place names the reason: what never changes comes
-/// before what is so at the moment.
+/// All terms. The first term that rejects a candidate determines the reason, so permanent reasons come before
+/// temporary ones.
 pub const ALL: &[Term] = &[
     label::TERM,
     capability::TERM,
@@ -74,19 +73,19 @@ pub const ALL: &[Term] = &[
     distance::TERM,
 ];
 
-/// A term that refuses places, and counts nothing.
-const fn rule(
+/// Creates a term that rejects candidates and does not affect the score.
+const fn filter_term(
     name: &'static str,
     about: &'static str,
-    fits: fn(&Choice, &Place) -> bool,
-    verdict: fn(&Choice, &Place) -> Verdict,
+    fits: fn(&Choice, &CandidateContext) -> bool,
+    verdict: fn(&Choice, &CandidateContext) -> Verdict,
 ) -> Term {
-    Term { name, about, fits: Some(fits), verdict, weigh: Weigh::Never }
+    Term { name, about, fits: Some(fits), verdict, scoring: Scoring::Unscored }
 }
 
-/// A term that counts, and refuses nothing.
-const fn wish(name: &'static str, about: &'static str, weigh: fn(&Choice, &Candidate) -> i64) -> Term {
-    Term { name, about, fits: None, verdict: |_, _| Verdict::Fits, weigh: Weigh::Alone(weigh) }
+/// Creates a term that affects the score and rejects no candidates.
+const fn score_term(name: &'static str, about: &'static str, score: fn(&Choice, &Candidate) -> i64) -> Term {
+    Term { name, about, fits: None, verdict: |_, _| Verdict::Fits, scoring: Scoring::ByNode(score) }
 }
 
 #[cfg(test)]

@@ -1,48 +1,53 @@
-//! Near something, by round trip: nearer is better, and a bound may be set.
+//! Placement term for proximity to a target. It prefers lower round-trip times, and enforces an optional
+//! limit.
 
-use super::{Term, Weigh};
-use crate::candidate::{Candidate, Choice, Place, RoundTrip};
+use super::{Scoring, Term};
+use crate::candidate::{Candidate, CandidateContext, Choice, RoundTrip};
 use crate::policy::Near;
 use crate::verdict::Verdict;
 
-/// Farther than this counts no more, in microseconds; what is not known counts as that.
-const FAR_US: u32 = 900_000;
+/// Cap on the round-trip time that is scored, in microseconds. An unknown distance counts as this value.
+const SCORED_RTT_MAX_US: u32 = 900_000;
 
 pub(super) const TERM: Term = Term {
     name: "near",
-    about: "it must be as near as is demanded; -1 for each microsecond of round trip, at most -900,000 for each target",
-    fits: Some(|choice, candidate| too_far(choice, candidate).is_none()),
+    about: "the node must be within the required distance; -1 for each microsecond of round-trip time, at most \
+         -900,000 for each target",
+    fits: Some(|choice, candidate| first_target_too_far(choice, candidate).is_none()),
     verdict,
-    weigh: Weigh::Alone(weigh),
+    scoring: Scoring::ByNode(score),
 };
 
-/// The first target that is too far for certain, the round trip to it where there is a way,
-/// and the longest that is allowed.
-fn too_far<'c>(choice: &'c Choice, candidate: &Place) -> Option<(&'c Near, Option<u32>, u32)> {
+/// Returns the first target that is certainly too far away, the round-trip time to it (`None` if there is no
+/// path), and the limit in milliseconds.
+fn first_target_too_far<'c>(
+    choice: &'c Choice,
+    candidate: &CandidateContext,
+) -> Option<(&'c Near, Option<u32>, u32)> {
     let mut targets = choice.need.policy.near.iter().zip(&candidate.near_us);
     targets.find_map(|(near, round_trip)| {
-        let most_ms = near.within_ms?;
+        let limit_ms = near.within_ms?;
         match *round_trip {
-            RoundTrip::NoWay => Some((near, None, most_ms)),
-            RoundTrip::Measured(us) if u64::from(us) > u64::from(most_ms) * 1_000 => {
-                Some((near, Some(us), most_ms))
+            RoundTrip::NoWay => Some((near, None, limit_ms)),
+            RoundTrip::Measured(us) if u64::from(us) > u64::from(limit_ms) * 1_000 => {
+                Some((near, Some(us), limit_ms))
             }
-            // The candidate is asked: it measured it.
+            // Without a measurement, leave the check to the candidate, which has measured the distance.
             RoundTrip::Measured(_) | RoundTrip::Estimated(_) | RoundTrip::Unknown => None,
         }
     })
 }
 
-fn verdict(choice: &Choice, candidate: &Place) -> Verdict {
-    let Some((near, us, most_ms)) = too_far(choice, candidate) else { return Verdict::Fits };
-    Verdict::TooFar(near.to.to_string(), us, most_ms)
+fn verdict(choice: &Choice, candidate: &CandidateContext) -> Verdict {
+    let Some((near, us, limit_ms)) = first_target_too_far(choice, candidate) else { return Verdict::Fits };
+    Verdict::TooFar(near.to.to_string(), us, limit_ms)
 }
 
-fn weigh(choice: &Choice, candidate: &Candidate) -> i64 {
+fn score(choice: &Choice, candidate: &Candidate) -> i64 {
     let targets = 0..choice.need.policy.near.len();
     let counted = |i: usize| match candidate.near_us.get(i) {
-        Some(RoundTrip::Measured(us) | RoundTrip::Estimated(us)) => (*us).min(FAR_US),
-        Some(RoundTrip::NoWay | RoundTrip::Unknown) | None => FAR_US,
+        Some(RoundTrip::Measured(us) | RoundTrip::Estimated(us)) => (*us).min(SCORED_RTT_MAX_US),
+        Some(RoundTrip::NoWay | RoundTrip::Unknown) | None => SCORED_RTT_MAX_US,
     };
     targets.map(|i| -i64::from(counted(i))).sum()
 }
@@ -58,7 +63,7 @@ mod tests {
     use rand_chacha::ChaCha8Rng;
 
     #[test]
-    fn nearer_is_better_what_is_too_far_is_refused_and_what_nobody_measured_is_asked() {
+    fn nearer_scores_higher_and_only_certain_violations_are_rejected() {
         use RoundTrip::{Estimated, Measured, NoWay, Unknown};
         let to = Target::Workload("db".parse().unwrap());
         let near = vec![Near { to, within_ms: Some(20) }];
@@ -79,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn of_many_the_nearest_is_found_whatever_is_drawn() {
+    fn nearest_of_many_candidates_is_found_for_every_seed() {
         let near = vec![Near { to: Target::Workload("db".parse().unwrap()), within_ms: None }];
         let sample = Sample { policy: Policy { near, ..Policy::default() }, ..Sample::default() };
         let none = labels(&[]);

@@ -1,17 +1,17 @@
-//! Conditions that a place should meet.
+//! Placement term for preferred labels.
 
-use super::{Term, wish};
+use super::{Term, score_term};
 use crate::candidate::{Candidate, Choice};
 
-/// For each unit of weight: the heaviest preference weighs as much as one replica less.
-const UNIT: i64 = 10_000;
+/// Score per unit of weight. The maximum weight offsets the penalty for one replica already on the node.
+const SCORE_PER_WEIGHT: i64 = 10_000;
 
 pub(super) const TERM: Term =
-    wish("preference", "+10,000 for each unit of weight of a preference that it meets", weigh);
+    score_term("preference", "+10,000 for each unit of weight of a preference that the node meets", score);
 
-fn weigh(choice: &Choice, candidate: &Candidate) -> i64 {
+fn score(choice: &Choice, candidate: &Candidate) -> i64 {
     let met = choice.need.policy.prefers.iter().filter(|p| p.wants.matches(candidate.labels));
-    met.map(|preference| UNIT * i64::from(preference.weight)).sum()
+    met.map(|preference| SCORE_PER_WEIGHT * i64::from(preference.weight)).sum()
 }
 
 #[cfg(test)]
@@ -21,7 +21,7 @@ mod tests {
     use crate::verdict::Verdict;
 
     #[test]
-    fn what_is_preferred_counts_by_its_weight_and_refuses_nobody() {
+    fn preferences_score_by_weight_and_reject_no_node() {
         let prefers = |wants: &str, weight| Preference { wants: wants.parse().unwrap(), weight };
         let policy =
             Policy { prefers: vec![prefers("tier=edge", 100), prefers("!spot", 1)], ..Policy::default() };

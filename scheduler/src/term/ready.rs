@@ -1,8 +1,12 @@
-//! A place that need not fetch and compile starts at once.
+//! Placement term that prefers standby nodes, which can start a replica without fetching and compiling the
+//! component.
 
-use super::{Term, wish};
+use super::{Term, score_term};
 
-pub(super) const TERM: Term =
-    wish("ready", "+950 if it stands by: the component is there, compiled", |_, candidate| {
+pub(super) const TERM: Term = score_term(
+    "ready",
+    "+950 if the node is a standby that has already compiled the component",
+    |_, candidate| {
         if candidate.ready { 950 } else { 0 }
-    });
+    },
+);

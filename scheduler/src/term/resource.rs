@@ -1,12 +1,12 @@
-//! Processor time, memory and instances.
+//! Placement term for free CPU, memory and replica capacity.
 
-use super::{Term, rule};
-use crate::candidate::{Choice, Place};
+use super::{Term, filter_term};
+use crate::candidate::{CandidateContext, Choice};
 use crate::verdict::Verdict;
 
-pub(super) const TERM: Term = rule(
+pub(super) const TERM: Term = filter_term(
     "resource",
-    "it must have the processor time, the memory and an instance free",
+    "the node must have enough free CPU and memory, and capacity for another replica",
     |choice, candidate| {
         let (want, free) = (&choice.need.resources, &candidate.free);
         want.cpu_milli <= free.cpu_milli
@@ -16,7 +16,7 @@ pub(super) const TERM: Term = rule(
     verdict,
 );
 
-fn verdict(choice: &Choice, candidate: &Place) -> Verdict {
+fn verdict(choice: &Choice, candidate: &CandidateContext) -> Verdict {
     let (want, free) = (&choice.need.resources, &candidate.free);
     if want.cpu_milli > free.cpu_milli {
         Verdict::Cpu(want.cpu_milli, free.cpu_milli)
@@ -36,14 +36,14 @@ mod tests {
     #[test]
     fn each_shortage_has_its_own_verdict() {
         let none = labels(&[]);
-        let judge = |resources| {
+        let evaluate = |resources| {
             let sample = Sample { resources: Some(resources), ..Sample::default() };
             sample.judge(&[candidate(1, &none)]).remove(0)
         };
-        assert_eq!(judge(FREE), Verdict::Fits, "all of it is enough");
-        assert_eq!(judge(Resources { cpu_milli: 2_000, ..SMALL }), Verdict::Cpu(2_000, 1_000));
+        assert_eq!(evaluate(FREE), Verdict::Fits, "an exact fit is accepted");
+        assert_eq!(evaluate(Resources { cpu_milli: 2_000, ..SMALL }), Verdict::Cpu(2_000, 1_000));
         let (want, free) = (1 << 30, 512 << 20);
-        assert_eq!(judge(Resources { memory_bytes: want, ..SMALL }), Verdict::Memory(want, free));
-        assert_eq!(judge(Resources { instances: 11, ..SMALL }), Verdict::Instances);
+        assert_eq!(evaluate(Resources { memory_bytes: want, ..SMALL }), Verdict::Memory(want, free));
+        assert_eq!(evaluate(Resources { instances: 11, ..SMALL }), Verdict::Instances);
     }
 }

@@ -1,4 +1,4 @@
-//! A need and nodes to judge, for the tests of the terms.
+//! Test fixtures for the terms: slot requirements and candidate nodes.
 
 use crate::candidate::{Candidate, Choice, Need};
 use crate::policy::Policy;
@@ -20,7 +20,7 @@ pub const SMALL: Resources = Resources {
     power_milliwatt: None,
 };
 
-/// What a test changes of a need.
+/// The fields of a `Need` that tests vary.
 #[derive(Default)]
 pub struct Sample {
     pub requires: Selector,
@@ -41,18 +41,19 @@ impl Sample {
         }
     }
 
-    /// The verdicts on these candidates.
+    /// Returns the verdict for each candidate.
     pub fn judge(&self, candidates: &[Candidate]) -> Vec<Verdict> {
         let choice = Choice::new(self.need(), candidates);
         candidates.iter().map(|c| choice.judge(c)).collect()
     }
 
-    /// What one term counts for each candidate.
+    /// Returns one term's contribution to each candidate's score.
     pub fn shares(&self, term: &str, candidates: &[Candidate]) -> Vec<i64> {
         let choice = Choice::new(self.need(), candidates);
-        let of =
-            |at| choice.shares(at).iter().find(|share| share.name == term).map_or(0, |share| share.value);
-        candidates.iter().map(of).collect()
+        let term_share = |candidate| {
+            choice.shares(candidate).iter().find(|share| share.name == term).map_or(0, |share| share.value)
+        };
+        candidates.iter().map(term_share).collect()
     }
 }
 

@@ -1,73 +1,81 @@
-//! Replicas of one workload apart from one another: over nodes always, and over the
-//! values of labels where the policy says so.
+//! Placement term that spreads a workload's replicas: always over nodes, and over label values if the policy
+//! specifies them.
 //!
-//! Each candidate checks a rule over a label against what it knows, so two that are asked at once
-//! may both accept. A surplus replica by `atMost` yields later; a broken `maxSkew` stays.
+//! Each candidate checks a label constraint against its own view, so two candidates that receive offers
+//! concurrently may both accept. A replica in excess of `atMost` yields later; a violation of `maxSkew` is
+//! not corrected.
 
-use super::{Term, Weigh};
-use crate::candidate::{Choice, Domains, Place, Replicas};
+use super::{Scoring, Term};
+use crate::candidate::{CandidateContext, Choice, Domains, ReplicaCount};
 use crate::policy::{OVER_NODES, Spread};
 use crate::verdict::Verdict;
 
-/// For each replica that the node holds.
-const ON_NODE: i64 = -1_000_000;
-/// For each replica that the node's value of the first label has; a fifth of it for the next.
-const IN_DOMAIN: i64 = -1_000_000_000;
-/// More replicas than that at one value count no more.
+/// Score for each replica of the workload that the node holds.
+const NODE_PENALTY: i64 = -1_000_000;
+/// Score for each replica in the node's domain of the first spread label. Each further label counts a fifth
+/// as much.
+const DOMAIN_PENALTY: i64 = -1_000_000_000;
+/// Maximum number of replicas per domain that affect the score.
 const COUNTED_MAX: u32 = 1_000;
 
 pub(super) const TERM: Term = Term {
     name: "spread",
-    about: "-1,000,000 for each replica that it holds and that does not end; a thousand times that for each replica of its value of the first label to spread over, a fifth of that for the next, and so on",
-    fits: Some(|choice, place| broken(choice, place).is_none()),
+    about: "-1,000,000 for each replica on the node that is not terminating; a thousand times that for each \
+         replica that shares the node's value of the first spread label, a fifth of that for the next label, \
+         and so on",
+    fits: Some(|choice, place| first_violated(choice, place).is_none()),
     verdict,
-    weigh: Weigh::Among(weigh),
+    scoring: Scoring::ByReplicas(score),
 };
 
-/// The first rule that one more replica would break.
-fn broken<'c>(choice: &'c Choice, place: &Place) -> Option<&'c Spread> {
-    let rules = choice.need.policy.spread.iter().zip(&choice.domains).zip(&place.here);
-    let broken = |((spread, domains), here): &((&Spread, &Domains), &Option<Replicas>)| {
-        breaks(spread, here.map(|at| at.held), domains.fewest)
+/// Returns the first spread constraint that one more replica would violate.
+fn first_violated<'c>(choice: &'c Choice, candidate: &CandidateContext) -> Option<&'c Spread> {
+    let rules = choice.need.policy.spread.iter().zip(&choice.domains).zip(&candidate.domain_replicas);
+    let is_violated =
+        |((spread, domains), domain_replicas): &((&Spread, &Domains), &Option<ReplicaCount>)| {
+            would_violate(spread, domain_replicas.map(|at| at.held), domains.min_replicas)
+        };
+    rules.into_iter().find(is_violated).map(|((spread, _), _)| spread)
+}
+
+fn would_violate(spread: &Spread, domain_replicas: Option<u32>, min_replicas: u32) -> bool {
+    let Some(domain_replicas) = domain_replicas else {
+        return spread.at_most.is_some() || spread.max_skew.is_some();
     };
-    rules.into_iter().find(broken).map(|((spread, _), _)| spread)
+    is_at_limit(spread, domain_replicas)
+        || spread.max_skew.is_some_and(|skew| domain_replicas.saturating_sub(min_replicas) >= skew)
 }
 
-fn breaks(spread: &Spread, here: Option<u32>, fewest: u32) -> bool {
-    let Some(here) = here else { return spread.at_most.is_some() || spread.max_skew.is_some() };
-    is_crowded(spread, here) || spread.max_skew.is_some_and(|skew| here.saturating_sub(fewest) >= skew)
+fn is_at_limit(spread: &Spread, domain_replicas: u32) -> bool {
+    spread.at_most.is_some_and(|max| domain_replicas >= max)
 }
 
-fn is_crowded(spread: &Spread, here: u32) -> bool {
-    spread.at_most.is_some_and(|most| here >= most)
-}
-
-fn verdict(choice: &Choice, place: &Place) -> Verdict {
-    let Some(spread) = broken(choice, place) else { return Verdict::Fits };
+fn verdict(choice: &Choice, candidate: &CandidateContext) -> Verdict {
+    let Some(spread) = first_violated(choice, candidate) else { return Verdict::Fits };
     let over = spread.over.clone();
-    let Some(value) = value(&over, place) else { return Verdict::NoDomain(over) };
+    let Some(value) = domain_value(&over, candidate) else { return Verdict::NoDomain(over) };
     let at = choice.need.policy.spread.iter().position(|other| other == spread);
-    let here = at.and_then(|at| place.here[at]).map_or(0, |at| at.held);
+    let domain_replicas = at.and_then(|at| candidate.domain_replicas[at]).map_or(0, |at| at.held);
     match (spread.at_most, spread.max_skew) {
-        (Some(most), _) if is_crowded(spread, here) => Verdict::Crowded(over, value, most),
+        (Some(max), _) if is_at_limit(spread, domain_replicas) => Verdict::Crowded(over, value, max),
         (_, skew) => Verdict::Skewed(over, value, skew.unwrap_or(0)),
     }
 }
 
-fn value(over: &str, place: &Place) -> Option<String> {
+fn domain_value(over: &str, candidate: &CandidateContext) -> Option<String> {
     match over {
-        OVER_NODES => Some(place.node.short()),
-        _ => place.labels.get(over).map(str::to_owned),
+        OVER_NODES => Some(candidate.node.short()),
+        _ => candidate.labels.get(over).map(str::to_owned),
     }
 }
 
-fn weigh(choice: &Choice, place: &Place) -> i64 {
-    let mut weight = IN_DOMAIN;
-    let mut sum = ON_NODE * i64::from(Replicas::on(place).stay());
-    for here in &place.here[..choice.domains.len()] {
-        // One without the label is as good as a full one.
-        let here = here.map_or(COUNTED_MAX, |at| at.stay().min(COUNTED_MAX));
-        sum += weight * i64::from(here);
+fn score(choice: &Choice, candidate: &CandidateContext) -> i64 {
+    let mut weight = DOMAIN_PENALTY;
+    let mut sum = NODE_PENALTY * i64::from(ReplicaCount::on_node(candidate).active());
+    for domain_replicas in &candidate.domain_replicas[..choice.domains.len()] {
+        // A node without the label scores like one in a full domain.
+        let domain_replicas = domain_replicas.map_or(COUNTED_MAX, |at| at.active().min(COUNTED_MAX));
+        sum += weight * i64::from(domain_replicas);
         weight /= 5;
     }
     sum
@@ -86,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_has_as_many_as_it_may_and_no_more() {
+    fn domain_accepts_replicas_up_to_its_limit() {
         let (north, south, none) = (labels(&["site=north"]), labels(&["site=south"]), labels(&[]));
         let candidates = [
             Candidate { held: 1, ..candidate(1, &north) },
@@ -94,7 +102,7 @@ mod tests {
             candidate(3, &south),
             candidate(4, &none),
         ];
-        let crowded = |most| Verdict::Crowded("site".into(), "north".into(), most);
+        let crowded = |max| Verdict::Crowded("site".into(), "north".into(), max);
         let no_site = || Verdict::NoDomain("site".into());
         let one = sample("site", Some(1), None).judge(&candidates);
         assert_eq!(one, [crowded(1), crowded(1), Verdict::Fits, no_site()]);
@@ -103,15 +111,15 @@ mod tests {
         let skewed = sample("site", None, Some(1)).judge(&candidates);
         assert_eq!(skewed[0], Verdict::Skewed("site".into(), "north".into(), 1));
         assert_eq!(skewed[2], Verdict::Fits);
-        // As a wish alone it refuses nobody, and prefers who has none.
-        let wish = sample("site", None, None);
-        assert!(wish.judge(&candidates).iter().all(|v| *v == Verdict::Fits));
-        let shares = wish.shares("spread", &candidates);
+        // Without limits, spreading rejects no node and prefers empty domains.
+        let unconstrained = sample("site", None, None);
+        assert!(unconstrained.judge(&candidates).iter().all(|v| *v == Verdict::Fits));
+        let shares = unconstrained.shares("spread", &candidates);
         assert!(shares[2] > shares[1] && shares[1] > shares[0] && shares[0] > shares[3], "{shares:?}");
     }
 
     #[test]
-    fn over_nodes_each_is_a_value_of_its_own() {
+    fn each_node_is_its_own_domain_when_spreading_over_nodes() {
         let none = labels(&[]);
         let candidates = [Candidate { held: 1, ..candidate(1, &none) }, candidate(2, &none)];
         let verdicts = sample(OVER_NODES, Some(1), None).judge(&candidates);
@@ -121,16 +129,16 @@ mod tests {
     }
 
     #[test]
-    fn a_value_that_cannot_take_any_does_not_hold_the_others_back() {
+    fn ineligible_domain_does_not_count_towards_skew() {
         let (north, far) = (labels(&["site=north"]), labels(&["site=far", "spot=yes"]));
         let candidates = [Candidate { held: 1, ..candidate(1, &north) }, candidate(2, &far)];
         let mut sample = sample("site", None, Some(1));
         sample.requires = "!spot".parse().unwrap();
-        assert_eq!(sample.judge(&candidates)[0], Verdict::Fits, "nothing may run at the other");
+        assert_eq!(sample.judge(&candidates)[0], Verdict::Fits, "nothing may run in the other domain");
     }
 
     #[test]
-    fn a_value_that_is_drained_gives_its_replicas_to_the_others() {
+    fn drained_domain_does_not_count_towards_skew() {
         let sites = [labels(&["site=north"]), labels(&["site=south"]), labels(&["site=west"])];
         let nodes = [1, 2, 3].map(|node| candidate(node, &sites[usize::from(node) - 1]));
         let [north, south, west] = nodes;
@@ -143,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_dark_and_holds_nothing_holds_nobody_back() {
+    fn dark_node_without_replicas_does_not_count_towards_skew() {
         let sites = [labels(&["site=north"]), labels(&["site=south"])];
         let (dark, near) = (candidate(1, &sites[0]), candidate(2, &sites[1]));
         let dark = Candidate { hindrance: Some(Verdict::Dark(None)), ..dark };

@@ -1,13 +1,13 @@
-//! Those who mean harm: strangers, and members that lie. Each is a file of its own
-//! here; this is what the engine asks of it.
+//! Simulated adversaries: unauthenticated peers and Byzantine members. Each has its own file; this module
+//! defines the interface that the engine uses.
 
-mod liar;
+mod byzantine;
 pub(crate) mod mutate;
 mod names;
-mod stranger;
+mod unauthenticated;
 
 pub use crate::cluster::adversary::Adversary;
 pub use crate::schedule::adversaries::{LIARS, LIARS_DRAWN, STRANGERS};
-pub use liar::{LIES, Liar, Lie};
+pub use byzantine::{LIES, Liar, Lie};
 pub use names::by_name;
-pub use stranger::{NOISES, Noise, Stranger};
+pub use unauthenticated::{NOISES, Noise, Stranger};

@@ -1,4 +1,4 @@
-//! Adversaries by name, as schedules and scenario files write them.
+//! Looks up adversaries by the names that schedules and scenario files use.
 
 use super::{Adversary, LIES, Liar, NOISES, Stranger};
 use crate::dice::Dice;
@@ -6,14 +6,14 @@ use crate::schedule::adversaries::{LIARS, STRANGERS};
 
 const _: () = assert!(STRANGERS.len() == NOISES.len() && LIARS.len() == LIES.len());
 
-/// An adversary of this name; none if there is no such name. A liar is the node of this
-/// host.
+/// Creates the adversary with this name, or returns `None` if the name is unknown. A Byzantine member
+/// controls the node on `host`.
 pub fn by_name(name: &str, seed: u64, host: usize) -> Option<Box<dyn Adversary>> {
-    let dice = Dice::new(seed);
-    let place = |names: &[&str]| names.iter().position(|known| *known == name);
-    if let Some(noise) = place(&STRANGERS).and_then(|i| NOISES.get(i)) {
-        return Some(Box::new(Stranger::new(dice, *noise)));
+    let rng = Dice::new(seed);
+    let index_in = |names: &[&str]| names.iter().position(|known| *known == name);
+    if let Some(noise) = index_in(&STRANGERS).and_then(|i| NOISES.get(i)) {
+        return Some(Box::new(Stranger::new(rng, *noise)));
     }
-    let lie = place(&LIARS).and_then(|i| LIES.get(i))?;
-    Some(Box::new(Liar::new(dice, host, *lie)))
+    let lie = index_in(&LIARS).and_then(|i| LIES.get(i))?;
+    Some(Box::new(Liar::new(rng, host, *lie)))
 }

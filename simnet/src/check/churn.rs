@@ -1,14 +1,14 @@
-//! Nothing moves without a reason, nothing grows without end, and what is sent stays
-//! within its budget.
+//! Checks that slots do not move needlessly, that tables stay bounded, and that traffic stays within budget.
 //!
-//! - No slot goes from A to B and back to A within [`HYSTERESIS`], while all was calm.
-//! - Where one node goes while all was calm, others take on as many slots as it held,
-//!   and at most [`MARGIN`] and a quarter more; if all are told at once of what changes.
-//!   What is handed over to a node that came up before is not counted.
-//! - A node's tables stay within the bounds that it names.
-//! - In a mesh that is calm and honest a node sends at most [`LAND_BYTES_PER_S`], messages of workloads aside.
+//! - In a stable cluster, no slot moves from A to B and back to A within [`HYSTERESIS`].
+//! - When one node leaves a stable cluster, others take over as many slots as it held, plus at most a quarter
+//!   and [`MARGIN`], provided that updates reach all nodes immediately. Handovers to a node that joined
+//!   earlier are not counted.
+//! - A node's tables stay within the limits that it reports.
+//! - In a stable mesh without adversaries, a node sends at most [`LAND_BYTES_PER_S`], excluding workload
+//!   messages.
 
-use super::knowledge::Known;
+use super::knowledge::RecordSet;
 use super::{Checker, Observed};
 use crate::cluster::Cluster;
 use orbweave_core::claim::Claim;
@@ -19,56 +19,56 @@ use orbweave_state::record::RecordKind;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// A slot that moved stays where it is for this long.
+/// Minimum time before a slot that moved may move back.
 pub const HYSTERESIS: Duration = Duration::from_secs(60);
-/// Moves beyond a leaving node's share.
+/// Number of extra moves allowed beyond a departed node's share.
 pub const MARGIN: u32 = 2;
-/// Bytes a second that a node on land may send on the average of a minute, or of as many
-/// seconds as there are nodes: what nodes say again every fifteen minutes travels by
-/// reconciliation, of which no node has the same share in each minute.
+/// Maximum average send rate of a ground node, in bytes per second. The average is taken over a minute, or
+/// one second per node if that is longer: node records are refreshed every fifteen minutes and spread by
+/// reconciliation, so a node's share of that traffic varies from minute to minute.
 pub const LAND_BYTES_PER_S: u64 = 2_000;
-/// How long all must have been calm before a move or a leaving is judged.
-const CALM: Duration = Duration::from_secs(60);
-/// After this, moves have nothing to do any more with the one that left.
-const SETTLES: Duration = Duration::from_secs(30);
-/// Nodes that were cut off dial one another again within this time, and only then do two
-/// parts learn what the other holds.
-const REUNITES: Duration = Duration::from_secs(75);
-/// Bytes are counted over this long at least.
-const MINUTE: Duration = Duration::from_secs(60);
-/// The tables of one node are looked at each time that this has passed.
-const LOOK_EVERY: Duration = Duration::from_millis(250);
+/// How long the cluster must have been stable before a move or a departure is checked.
+const STABLE_TIME_MIN: Duration = Duration::from_secs(60);
+/// Time after a departure beyond which moves are not attributed to it.
+const SETTLE_TIME: Duration = Duration::from_secs(30);
+/// Maximum time for partitioned nodes to redial each other. Only then does each side learn which slots the
+/// other holds.
+const RECONNECT_TIME: Duration = Duration::from_secs(75);
+/// Minimum length of the window over which traffic is measured.
+const TRAFFIC_WINDOW_MIN: Duration = Duration::from_secs(60);
+/// Interval between table checks. Each check covers one node.
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
-/// A holder of a slot, since when.
-type Stay = (usize, Mono);
+/// The host that holds a slot, and the time at which it claimed the slot.
+type Tenure = (usize, Mono);
 
-/// See the [module](self).
+/// Checks limits on slot moves, table sizes and traffic. See the [module](self).
 #[derive(Debug, Default)]
 pub struct Churn {
     /// The last two holders of each slot.
-    stays: BTreeMap<(String, u32), [Option<Stay>; 2]>,
-    left: Option<Leaving>,
-    /// How long it was calm when the last thing happened.
-    calm: Duration,
-    look_at: Mono,
-    looked: usize,
-    minute: Option<Minute>,
+    recent_holders: BTreeMap<(String, u32), [Option<Tenure>; 2]>,
+    departure: Option<Departure>,
+    /// How long the cluster had been stable at the previous event.
+    stable_for: Duration,
+    next_check_at: Mono,
+    last_checked_host: usize,
+    traffic_window: Option<TrafficWindow>,
 }
 
-/// A node that went while all was calm.
+/// The departure of a node from a stable cluster.
 #[derive(Debug)]
-struct Leaving {
+struct Departure {
     host: usize,
     at: Mono,
-    share: u32,
+    slots_held: u32,
     moves: u32,
 }
 
-/// Bytes that each host had sent when a minute began.
+/// A traffic measurement window: its start, and the bytes that each host had sent by then.
 #[derive(Debug)]
-struct Minute {
+struct TrafficWindow {
     since: Mono,
-    sent: Vec<u64>,
+    bytes_sent: Vec<u64>,
 }
 
 impl Checker for Churn {
@@ -77,32 +77,36 @@ impl Checker for Churn {
     }
 
     fn observe(&mut self, cluster: &Cluster, host: usize, event: &Observed<'_>) -> Result<(), String> {
-        let calm = std::mem::replace(&mut self.calm, cluster.calm_for());
+        let stable_for = std::mem::replace(&mut self.stable_for, cluster.calm_for());
         match event {
             Observed::Killed | Observed::Leaving => {
-                let went_on = self.left.as_ref().is_some_and(|left| left.host == host);
-                if !went_on {
-                    self.left = (calm >= CALM && cluster.is_honest() && is_told(cluster)).then(|| {
+                let is_same_departure =
+                    self.departure.as_ref().is_some_and(|departure| departure.host == host);
+                if !is_same_departure {
+                    self.departure = (stable_for >= STABLE_TIME_MIN
+                        && cluster.is_honest()
+                        && updates_spread_immediately(cluster))
+                    .then(|| {
                         let share = cluster.hosts[host].instances.len() as u32;
-                        Leaving { host, at: cluster.time, share, moves: 0 }
+                        Departure { host, at: cluster.time, slots_held: share, moves: 0 }
                     });
                 }
                 Ok(())
             }
-            Observed::Output(Output::Persist { writes, .. }) => self.note_claims(cluster, host, writes),
+            Observed::Output(Output::Persist { writes, .. }) => self.check_claims(cluster, host, writes),
             Observed::Output(Output::Notify(event)) if event.kind == EventKind::HandedOver => {
-                // Who came up a while ago is given its share now: that is not of the leaving.
-                if let Some(left) = self.left.as_mut().filter(|left| left.host != host) {
-                    left.moves = left.moves.saturating_sub(1);
+                // A node that joined earlier is receiving its share. The departure did not cause this move.
+                if let Some(departure) = self.departure.as_mut().filter(|departure| departure.host != host) {
+                    departure.moves = departure.moves.saturating_sub(1);
                 }
                 Ok(())
             }
-            Observed::Settled if cluster.time >= self.look_at => {
-                self.look_at = cluster.time + LOOK_EVERY;
-                self.looked = (self.looked + 1) % cluster.hosts.len();
-                bounded(cluster, self.looked)?;
-                self.moved(cluster)?;
-                self.within_budget(cluster)
+            Observed::Settled if cluster.time >= self.next_check_at => {
+                self.next_check_at = cluster.time + CHECK_INTERVAL;
+                self.last_checked_host = (self.last_checked_host + 1) % cluster.hosts.len();
+                check_table_limits(cluster, self.last_checked_host)?;
+                self.check_departure_moves(cluster)?;
+                self.check_traffic_budget(cluster)
             }
             _ => Ok(()),
         }
@@ -110,51 +114,55 @@ impl Checker for Churn {
 }
 
 impl Churn {
-    fn note_claims(&mut self, cluster: &Cluster, host: usize, writes: &[Write]) -> Result<(), String> {
+    fn check_claims(&mut self, cluster: &Cluster, host: usize, writes: &[Write]) -> Result<(), String> {
         for write in writes {
             let Write::PutRecord { value, .. } = write else { continue };
             let Some(record) = cluster.read(value) else { continue };
-            if record.id().kind != RecordKind::CLAIM || !cluster.says(host, &record) {
+            if record.id().kind != RecordKind::CLAIM || !cluster.is_author(host, &record) {
                 continue;
             }
             let Ok(claim) = Claim::decode(record.body()) else { continue };
             let before = cluster.last_claim(host, &record.id().key).unwrap_or_default();
             for range in &claim.ranges {
                 for slot in (range.slots.start..range.slots.end).filter(|slot| before.at(*slot).is_none()) {
-                    self.claimed(cluster, host, (record.id().key.clone(), slot))?;
+                    self.check_new_claim(cluster, host, (record.id().key.clone(), slot))?;
                 }
             }
         }
         Ok(())
     }
 
-    fn claimed(&mut self, cluster: &Cluster, host: usize, slot: (String, u32)) -> Result<(), String> {
+    fn check_new_claim(&mut self, cluster: &Cluster, host: usize, slot: (String, u32)) -> Result<(), String> {
         let now = cluster.time;
-        if let Some(left) = self.left.as_mut().filter(|left| left.host != host) {
-            left.moves += 1;
+        if let Some(departure) = self.departure.as_mut().filter(|departure| departure.host != host) {
+            departure.moves += 1;
         }
-        let stays = self.stays.entry(slot.clone()).or_default();
-        let [first, second] = *stays;
+        let holders = self.recent_holders.entry(slot.clone()).or_default();
+        let [first, second] = *holders;
         if second.is_some_and(|(holder, _)| holder == host) {
             return Ok(());
         }
-        *stays = [second, Some((host, now))];
+        *holders = [second, Some((host, now))];
         let (Some((a, _)), Some((b, since))) = (first, second) else { return Ok(()) };
-        // What made it leave A came before B had it.
-        let calm = cluster.calm_for() >= now.since(since) + SETTLES && cluster.linked_for() >= REUNITES;
-        let judged = calm && cluster.is_honest() && !at_odds(cluster, a, b);
-        if a == host && judged && now.since(since) < HYSTERESIS {
+        // The fault that moved the slot off A happened before B claimed it.
+        let is_stable = cluster.calm_for() >= now.since(since) + SETTLE_TIME
+            && cluster.time_since_link_fault() >= RECONNECT_TIME;
+        let should_check = is_stable && cluster.is_honest() && !either_is_revoked(cluster, a, b);
+        if a == host && should_check && now.since(since) < HYSTERESIS {
             let (name, n) = slot;
             let (a, b) = (&cluster.hosts[a].name, &cluster.hosts[b].name);
-            return Err(format!("{name}/{n} went from {a} to {b} and back in {:?}", now.since(since)));
+            return Err(format!("{name}/{n} moved from {a} to {b} and back in {:?}", now.since(since)));
         }
         Ok(())
     }
 
-    /// Whether others took on more than the share of the one that left.
-    fn moved(&mut self, cluster: &Cluster) -> Result<(), String> {
-        let over = |left: &mut Leaving| cluster.time.since(left.at) >= SETTLES;
-        let Some(Leaving { host, at, share, moves }) = self.left.take_if(over) else { return Ok(()) };
+    /// Checks that a departure did not move too many more slots than the departed node held.
+    fn check_departure_moves(&mut self, cluster: &Cluster) -> Result<(), String> {
+        let has_settled = |departure: &mut Departure| cluster.time.since(departure.at) >= SETTLE_TIME;
+        let Some(Departure { host, at, slots_held: share, moves }) = self.departure.take_if(has_settled)
+        else {
+            return Ok(());
+        };
         let allowed = share + share / 4 + MARGIN;
         if cluster.calm_for() >= cluster.time.since(at) && moves > allowed {
             let name = &cluster.hosts[host].name;
@@ -163,56 +171,60 @@ impl Churn {
         Ok(())
     }
 
-    fn within_budget(&mut self, cluster: &Cluster) -> Result<(), String> {
+    fn check_traffic_budget(&mut self, cluster: &Cluster) -> Result<(), String> {
         let now = cluster.time;
         // The budget is for direct links: a relay also carries the traffic of others.
-        if cluster.calm_for() < CALM * 2 || !cluster.is_honest() || cluster.paths.is_some() {
-            self.minute = None;
+        if cluster.calm_for() < STABLE_TIME_MIN * 2 || !cluster.is_honest() || cluster.paths.is_some() {
+            self.traffic_window = None;
             return Ok(());
         }
-        let sent = |i: usize| cluster.sent_on_land(i) - cluster.mail.carried(i);
-        // Each node refreshes its record every fifteen minutes, and carries those of all others:
-        // what one sends in a minute is uneven in a large zone.
-        let period = MINUTE.max(Duration::from_secs(cluster.hosts.len() as u64));
-        let due = |minute: &mut Minute| now.since(minute.since) >= period;
-        let last = self.minute.take_if(due);
-        if self.minute.is_none() {
-            self.minute = Some(Minute { since: now, sent: (0..cluster.hosts.len()).map(sent).collect() });
+        let sent = |i: usize| cluster.ground_bytes_sent(i) - cluster.message_log.workload_bytes(i);
+        // Each node refreshes its record every fifteen minutes and forwards those of all others, so
+        // per-minute traffic is uneven in a large zone.
+        let period = TRAFFIC_WINDOW_MIN.max(Duration::from_secs(cluster.hosts.len() as u64));
+        let due = |window: &mut TrafficWindow| now.since(window.since) >= period;
+        let last = self.traffic_window.take_if(due);
+        if self.traffic_window.is_none() {
+            self.traffic_window =
+                Some(TrafficWindow { since: now, bytes_sent: (0..cluster.hosts.len()).map(sent).collect() });
         }
-        let Some(Minute { since, sent: before }) = last else { return Ok(()) };
+        let Some(TrafficWindow { since, bytes_sent: before }) = last else { return Ok(()) };
         let millis = now.since(since).as_millis().max(1) as u64;
         for (i, before) in before.into_iter().enumerate() {
             let rate = sent(i).saturating_sub(before) * 1_000 / millis;
             if rate > LAND_BYTES_PER_S {
-                return Err(format!("{} sends {rate} bytes a second", cluster.hosts[i].name));
+                return Err(format!(
+                    "{} exceeds its traffic budget: {rate} bytes per second",
+                    cluster.hosts[i].name
+                ));
             }
         }
         Ok(())
     }
 }
 
-/// Whether news reach every node at once: without gossip, nodes of the version before learn
-/// by reconciliation alone, and offer meanwhile what others took.
-fn is_told(cluster: &Cluster) -> bool {
+/// Returns whether updates reach every node immediately. Without gossip, nodes of the previous version rely
+/// on reconciliation alone, and meanwhile offer slots that are already taken.
+fn updates_spread_immediately(cluster: &Cluster) -> bool {
     cluster.faults.gossip.is_some() || cluster.hosts.iter().all(|host| !host.options.previous_version)
 }
 
-/// Whether one of two has shut the other out: each then places for itself.
-fn at_odds(cluster: &Cluster, a: usize, b: usize) -> bool {
-    let shuts_out = |one: usize, other: usize| {
-        let authority = cluster.authority_at(one, Known::Heard);
+/// Returns whether either host considers the other revoked. In that case they place slots independently.
+fn either_is_revoked(cluster: &Cluster, a: usize, b: usize) -> bool {
+    let sees_revoked = |one: usize, other: usize| {
+        let authority = cluster.authority_at(one, RecordSet::WithPending);
         authority.is_some_and(|authority| authority.is_revoked(&cluster.hosts[other].id.into()))
     };
-    shuts_out(a, b) || shuts_out(b, a)
+    sees_revoked(a, b) || sees_revoked(b, a)
 }
 
-fn bounded(cluster: &Cluster, i: usize) -> Result<(), String> {
+fn check_table_limits(cluster: &Cluster, i: usize) -> Result<(), String> {
     let Some(node) = cluster.hosts[i].up() else { return Ok(()) };
     match node.tables().into_iter().find(|table| table.entries > table.bound) {
         None => Ok(()),
         Some(table) => {
             let name = &cluster.hosts[i].name;
-            Err(format!("{name} has {} {}, of at most {}", table.entries, table.name, table.bound))
+            Err(format!("{name} has {} {}, but the limit is {}", table.entries, table.name, table.bound))
         }
     }
 }

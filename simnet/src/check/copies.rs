@@ -1,12 +1,12 @@
-//! Copies of stored data, judged by the hosts' disks in runs with a `[data]` table.
+//! Checks the copies of stored data on the hosts' disks, in runs with a `[data]` table.
 //!
-//! When a voter's record that it has joined a set becomes durable, its disk holds every key and object that an
-//! earlier set acknowledged. In the end all voters are alive and hold all of it, and there are three if enough
-//! hosts exist.
+//! When a voter's record of joining a voter set becomes durable, its disk must hold every key and object that
+//! an earlier set acknowledged. At the end of the run, all voters must be alive and hold all the data, and
+//! there must be three voters if enough hosts exist.
 
 use super::{Checker, Observed};
 use crate::cluster::Cluster;
-use crate::cluster::data::{Item, Written};
+use crate::cluster::data::{Item, WrittenData};
 use crate::host::Host;
 use orbweave_core::cordon::Service;
 use orbweave_core::durability::COPIES;
@@ -18,10 +18,10 @@ use orbweave_model::{WorkloadName, limit, wire};
 use orbweave_state::record::{Record, RecordKind};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// See the [module](self).
+/// Checks that a new voter has every acknowledged key and object. See the [module](self).
 #[derive(Debug, Default)]
 pub(crate) struct Handover {
-    /// The last set that each host joined.
+    /// The last voter set that each host joined, per workload.
     joined: BTreeMap<(usize, WorkloadName), Change>,
 }
 
@@ -46,9 +46,11 @@ impl Checker for Handover {
                     voters.change() <= set || voters.lenders().contains(&host.id)
                 })
             {
-                let earlier = written.acknowledged.iter().filter(|(_, of)| **of < set.number());
-                holds(host, &name, earlier.map(|(item, _)| *item))
-                    .map_err(|why| format!("it joins voter set {} of {name}, and {why}", set.number()))?;
+                let earlier =
+                    written.acknowledged.iter().filter(|(_, set_number)| **set_number < set.number());
+                check_has_items(host, &name, earlier.map(|(item, _)| *item)).map_err(|why| {
+                    format!("the node joined voter set {} of {name}, but {why}", set.number())
+                })?;
             }
         }
         Ok(())
@@ -59,20 +61,20 @@ impl Checker for Handover {
     }
 }
 
-/// The workload and the voter set that a host's own record of votes names.
+/// Returns the workload and voter set named by `record`, if it is the host's own vote record.
 fn joined_set(host: &Host, record: &Record) -> Option<(WorkloadName, Change)> {
     let id = Some(record.id()).filter(|id| id.kind == RecordKind::VOTE && id.author == host.id.into())?;
     Some((id.key.parse().ok()?, Votes::decode(record.body()).ok()?.change.unwrap_or_default()))
 }
 
-/// The items of a workload whose registers have a value on a host's disk, by store and name.
-fn registers(host: &Host, workload: &WorkloadName) -> BTreeSet<(String, String)> {
+/// Returns the store and name of each item of a workload whose register has a value on a host's disk.
+fn stored_registers(host: &Host, workload: &WorkloadName) -> BTreeSet<(String, String)> {
     let register = |bytes| match wire::decode_open("an entry", bytes, 2 * limit::LETTER_BYTES_MAX).ok()? {
         Entry::Store(StoreEntry::Register(entry)) if entry.workload == *workload => {
             let value = entry.content.value?;
             let is_unfinished =
                 ObjectEntry::decode(Some(&value)).is_ok_and(|object| object.current.is_none());
-            // The suffix tells a store's incarnations apart.
+            // The suffix distinguishes incarnations of a store.
             let store = entry.store.split('@').next()?.to_owned();
             (!is_unfinished).then_some((store, entry.key))
         }
@@ -81,9 +83,13 @@ fn registers(host: &Host, workload: &WorkloadName) -> BTreeSet<(String, String)>
     host.disk.entries().filter_map(register).collect()
 }
 
-/// Whether a host's disk has these items, with the bytes of objects.
-fn holds(host: &Host, workload: &WorkloadName, items: impl Iterator<Item = Item>) -> Result<(), String> {
-    let registers = registers(host, workload);
+/// Checks that a host's disk has all `items`, including the contents of objects.
+fn check_has_items(
+    host: &Host,
+    workload: &WorkloadName,
+    items: impl Iterator<Item = Item>,
+) -> Result<(), String> {
+    let registers = stored_registers(host, workload);
     for item in items {
         if !registers.contains(&(item.store(), item.name())) {
             return Err(format!("lacks the key {}", item.name()));
@@ -96,25 +102,26 @@ fn holds(host: &Host, workload: &WorkloadName, items: impl Iterator<Item = Item>
 }
 
 impl Cluster {
-    /// The workloads of the `[data]` table.
+    /// Returns the workloads of the `[data]` table.
     pub(crate) fn data_workloads(&self) -> impl Iterator<Item = &WorkloadName> {
         self.data.iter().flat_map(|data| data.stores.keys().chain(&data.exclusive))
     }
 
-    /// The newest voter set of a workload that any running node knows.
+    /// Returns the newest voter set of a workload on any running node.
     pub(crate) fn newest_voters(&self, workload: &WorkloadName) -> Option<&Exclusive> {
         let known = self.hosts.iter().filter_map(|host| host.node.as_ref()?.current_voters(workload));
         known.max_by_key(|voters| voters.change())
     }
 
-    /// The newest voter set that a host's disk says it has joined.
+    /// Returns the newest voter set that a host has joined, according to its disk.
     fn joined_on_disk(&self, host: &Host, workload: &WorkloadName) -> Change {
         let records = host.disk.durable_about(RecordKind::VOTE, Some(workload.as_str()));
         let joined = records.into_iter().find_map(|bytes| joined_set(host, &self.read(bytes)?));
         joined.map(|(_, set)| set).unwrap_or_default()
     }
 
-    /// The voters of a workload, if each has joined their set and no host has joined a later one.
+    /// Returns the voters of a workload. Fails if a voter has not joined their set, or a host has joined a
+    /// later one.
     pub(crate) fn settled_voters(&self, workload: &WorkloadName) -> Result<Vec<usize>, String> {
         let voters =
             self.newest_voters(workload).ok_or_else(|| format!("no node knows the voters of {workload}"))?;
@@ -124,7 +131,7 @@ impl Cluster {
             if joined.number() > set.number() || (is_voter(host) && joined != set) {
                 let (name, joined, set) = (&host.name, joined.number(), set.number());
                 return Err(format!(
-                    "{name} is in voter set {joined} of {workload}, and the newest is {set}"
+                    "{name} is in voter set {joined} of {workload}, but the newest is {set}"
                 ));
             }
         }
@@ -132,8 +139,8 @@ impl Cluster {
     }
 }
 
-/// Whether every workload has all its copies on live voters, and everything was read back.
-pub(crate) fn has_all_copies(cluster: &Cluster) -> Result<(), String> {
+/// Checks that every workload has all its copies on live voters, and that all data was read back.
+pub(crate) fn check_all_copies(cluster: &Cluster) -> Result<(), String> {
     let Some(data) = &cluster.data else { return Ok(()) };
     for workload in cluster.data_workloads() {
         let newest = cluster.newest_voters(workload);
@@ -141,7 +148,7 @@ pub(crate) fn has_all_copies(cluster: &Cluster) -> Result<(), String> {
         let voters: Vec<&Host> = cluster.hosts.iter().filter(is_voter).collect();
         let is_open = |host: &Host| host.up().is_some_and(|node| node.service(host.id) == Service::Open);
         if let Some(absent) = voters.iter().find(|host| !is_open(host)) {
-            return Err(format!("{} is stopped or drained, and still a voter of {workload}", absent.name));
+            return Err(format!("{} is stopped or drained, but is still a voter of {workload}", absent.name));
         }
         cluster.settled_voters(workload)?;
         let is_behind = |(_, host): &(usize, &Host)| {
@@ -153,14 +160,14 @@ pub(crate) fn has_all_copies(cluster: &Cluster) -> Result<(), String> {
         let written = data.stores.get(workload);
         let may_vote =
             |host: &Host| written.is_some() || voters.iter().all(|v| v.options.zone == host.options.zone);
-        let able = cluster.hosts.iter().filter(|host| is_open(host) && may_vote(host)).count();
-        if voters.len() < COPIES && able >= COPIES {
-            return Err(format!("{workload} has too few voters: {}, with {able} hosts", voters.len()));
+        let eligible = cluster.hosts.iter().filter(|host| is_open(host) && may_vote(host)).count();
+        if voters.len() < COPIES && eligible >= COPIES {
+            return Err(format!("{workload} has too few voters: {}, with {eligible} hosts", voters.len()));
         }
         if let Some(written) = written {
-            data.is_audited()?;
+            data.check_audit_complete()?;
             for voter in voters {
-                holds_all(voter, workload, written)
+                check_has_all_data(voter, workload, written)
                     .map_err(|why| format!("{} {why} of {workload}", voter.name))?;
             }
         }
@@ -168,9 +175,9 @@ pub(crate) fn has_all_copies(cluster: &Cluster) -> Result<(), String> {
     Ok(())
 }
 
-/// Whether a host's disk has everything that was written once, and the last version of each reused object.
-fn holds_all(host: &Host, workload: &WorkloadName, written: &Written) -> Result<(), String> {
-    holds(host, workload, written.acknowledged.keys().copied())?;
+/// Checks that a host's disk has every write-once item and the last version of each reused object.
+fn check_has_all_data(host: &Host, workload: &WorkloadName, written: &WrittenData) -> Result<(), String> {
+    check_has_items(host, workload, written.acknowledged.keys().copied())?;
     let missing = written.last_uploads.iter().find(|(_, upload)| !host.disk.has_object(workload, **upload));
     missing.map_or(Ok(()), |(item, _)| Err(format!("lacks the bytes of {}", item.name())))
 }

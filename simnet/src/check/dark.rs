@@ -1,9 +1,8 @@
-//! Darkness is no death: nobody is held for overdue or lost who was in no reach.
+//! Checks that a satellite is not declared overdue or lost merely because it is between contacts.
 //!
-//! The checker knows when each satellite last had a link, and every contact that the
-//! links allow. Whoever calls one overdue, or lost, must have had the time to hear it:
-//! since that link, contacts with stations that are up must add up to
-//! [`OVERDUE_AFTER`], or [`LOST_AFTER`], less what looking in steps can mistake.
+//! The checker tracks when each satellite last had a link, and all contacts that the links allow. Before a
+//! node declares a satellite overdue or lost, the contacts with running stations since that link must add up
+//! to [`OVERDUE_AFTER`] or [`LOST_AFTER`] respectively, minus a tolerance for sampling error.
 
 use super::{Checker, Observed};
 use crate::cluster::Cluster;
@@ -13,14 +12,14 @@ use orbweave_model::Mono;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Windows are looked at in steps by nodes, and exactly here: each of some passes may
-/// look longer by up to a step at either end.
-const MISTAKEN: Duration = Duration::from_secs(6 * SAMPLE.as_secs());
+/// Tolerance for sampling error. Nodes sample contact windows while this checker computes them exactly, so
+/// each of several passes may appear up to one sample longer at either end.
+const SAMPLING_TOLERANCE: Duration = Duration::from_secs(6 * SAMPLE.as_secs());
 
-/// See the [module](self).
+/// Checks that no satellite is declared overdue or lost while out of contact. See the [module](self).
 #[derive(Debug, Default)]
 pub struct Dark {
-    /// Links of each satellite, and since when it has had none.
+    /// For each satellite, its number of links and the time at which it last lost one.
     links: BTreeMap<usize, (u32, Mono)>,
 }
 
@@ -41,12 +40,12 @@ impl Checker for Dark {
                 }
             }
             Observed::Output(Output::Notify(event)) if !cluster.is_controlled(host) => {
-                let after = match event.kind {
+                let threshold = match event.kind {
                     EventKind::MemberSuspect => OVERDUE_AFTER,
                     EventKind::MemberDown => LOST_AFTER,
                     _ => return Ok(()),
                 };
-                return self.due(cluster, event, after);
+                return self.check_verdict(cluster, event, threshold);
             }
             _ => {}
         }
@@ -55,24 +54,28 @@ impl Checker for Dark {
 }
 
 impl Dark {
-    fn due(&self, cluster: &Cluster, event: &Event, after: Duration) -> Result<(), String> {
-        let about = event.about.and_then(|id| cluster.host_of(&id)).filter(|i| cluster.is_satellite(*i));
-        let Some(about) = about else { return Ok(()) };
-        // It may have died or begun since; then only the links that it can no longer have count.
-        let (links, since) = self.links.get(&about).copied().unwrap_or_default();
-        if links > 0 && cluster.hosts[about].is_up() {
-            return Err(format!("{}, and it has a link", event.text));
+    fn check_verdict(&self, cluster: &Cluster, event: &Event, threshold: Duration) -> Result<(), String> {
+        let satellite = event.about.and_then(|id| cluster.host_of(&id)).filter(|i| cluster.is_satellite(*i));
+        let Some(satellite) = satellite else { return Ok(()) };
+        // If the satellite has crashed or restarted, only the links lost since then count.
+        let (links, since) = self.links.get(&satellite).copied().unwrap_or_default();
+        if links > 0 && cluster.hosts[satellite].is_up() {
+            return Err(format!("{}, but the satellite has a link", event.text));
         }
-        let reach = cluster.in_reach(about, since);
-        if reach + MISTAKEN < after {
-            return Err(format!("{}, and was in reach for {reach:?} since its last link", event.text));
+        let reach = cluster.in_reach(satellite, since);
+        if reach + SAMPLING_TOLERANCE < threshold {
+            return Err(format!(
+                "{}, but the satellite was only in reach for {reach:?} since its last link",
+                event.text
+            ));
         }
         Ok(())
     }
 }
 
 impl Cluster {
-    /// How long a satellite was in contact with some host of its zone that is up, since then.
+    /// Returns the total time since `since` that a satellite was in contact with a running ground host of its
+    /// island.
     pub fn in_reach(&self, satellite: usize, since: Mono) -> Duration {
         let mut all: Vec<(Mono, Mono)> = Vec::new();
         for (host, _) in self.on_land_in(self.island_of[satellite]) {
@@ -92,10 +95,10 @@ mod tests {
     use crate::{Run, Schedule};
 
     #[test]
-    fn a_satellite_that_is_called_lost_in_the_dark_is_noticed() {
+    fn declaring_a_satellite_lost_between_contacts_is_a_violation() {
         let text = "name = \"x\"\n[[hosts]]\nname = \"gs\"\nplace = \"station\"\n[[hosts]]\nname = \"sat\"\nplace = \"orbit\"\n[sky]\nshell = { planes = 1, satellites-per-plane = 1, phasing = 0, inclination-deg = 0, altitude-km = 550 }\n";
         let mut schedule = Schedule::parse(text).expect("a scenario");
-        // The pole never sees what flies over the equator.
+        // A station near the pole never sees a satellite in equatorial orbit.
         let pole = orbweave_core::link_plan::Site {
             latitude_microdeg: 89_000_000,
             longitude_microdeg: 0,
@@ -106,9 +109,9 @@ mod tests {
         let mut cluster = Run::of(schedule, 1).into_cluster();
         cluster.run(Duration::from_secs(3_600));
         assert!(cluster.violations().is_empty(), "{:?}", cluster.violations());
-        let lie = Event::new(EventKind::MemberDown, "sat is lost").about(cluster.hosts[1].id);
-        let told = Output::Notify(Box::new(lie));
-        let outcome = Dark::default().observe(&cluster, 0, &Observed::Output(&told));
+        let false_report = Event::new(EventKind::MemberDown, "sat is lost").about(cluster.hosts[1].id);
+        let output = Output::Notify(Box::new(false_report));
+        let outcome = Dark::default().observe(&cluster, 0, &Observed::Output(&output));
         assert!(outcome.is_err_and(|why| why.contains("in reach for 0ns")));
     }
 }

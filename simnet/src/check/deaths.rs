@@ -1,13 +1,13 @@
-//! Nobody is buried lightly.
+//! Checks that no node is declared down without sufficient evidence.
 //!
-//! - A node that ran without a break, on links that were whole and in fair weather for
-//!   [`SOUND_FOR`], is declared dead by nobody who ran as well, whatever one member says
-//!   of it. Two lying watchers of one node can bury it, as MEMBERSHIP.md says.
-//! - One other's word is never enough.
-//! - A node that loses more than half of its mesh doubts itself first, and while it
-//!   does it declares nobody dead.
+//! - If two nodes have run without interruption, on links without cuts or unusual loss, for
+//!   [`STABLE_TIME_MIN`], neither declares the other down, regardless of any single member's verdict. Two
+//!   malicious watchers of a node can get it declared down (see MEMBERSHIP.md).
+//! - A single verdict from another node is never sufficient.
+//! - A node that loses more than half of its mesh first enters self-doubt, and declares no member down while
+//!   in that state.
 
-use super::knowledge::Known;
+use super::knowledge::RecordSet;
 use super::{Checker, Observed};
 use crate::cluster::Cluster;
 use orbweave_core::{Event, EventKind, Output};
@@ -16,28 +16,28 @@ use orbweave_state::membership::MemberState;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// How long nothing was wrong with a node that must not be held for dead. Longer than it
-/// takes two sides of a cut to find together again.
-pub const SOUND_FOR: Duration = Duration::from_secs(45);
-/// A doubt explains what was declared up to this long after it began: it lasts 20 s at
-/// most, and then all are judged that were silent in it.
-const EXPLAINS: Duration = Duration::from_secs(60);
-/// Losses are counted over this long, a little less than the node does.
-const WINDOW: Duration = Duration::from_secs(25);
-/// A mesh of fewer has no self-doubt.
+/// Fault-free time after which a node must not be declared down. Longer than the two sides of a partition
+/// take to reconnect.
+pub const STABLE_TIME_MIN: Duration = Duration::from_secs(45);
+/// Time after the start of self-doubt during which declaring many members down is acceptable. Self-doubt
+/// lasts at most 20 s; the node then evaluates all members that stayed silent.
+const SELF_DOUBT_GRACE: Duration = Duration::from_secs(60);
+/// Window over which lost members are counted. Slightly shorter than the node's own window.
+const LOSS_WINDOW: Duration = Duration::from_secs(25);
+/// Minimum mesh size at which self-doubt applies.
 const MEMBERS_MIN: usize = 4;
 
-/// See the [module](self).
+/// Checks that no node is declared down without sufficient evidence. See the [module](self).
 #[derive(Debug, Default)]
 pub struct Deaths {
-    /// Those that each host declared dead of late.
-    dead: BTreeMap<usize, BTreeMap<NodeId, Mono>>,
-    /// When each host began to doubt itself, and whether it does now.
+    /// The members that each host recently declared down, and when.
+    declared_down: BTreeMap<usize, BTreeMap<NodeId, Mono>>,
+    /// When each host last entered self-doubt, and whether it is still in that state.
     doubts: BTreeMap<usize, (Mono, bool)>,
-    /// Hosts that said goodbye.
-    gone: BTreeSet<usize>,
-    /// When two that lie together buried a host.
-    framed: BTreeMap<usize, Mono>,
+    /// Hosts that left gracefully.
+    departed: BTreeSet<usize>,
+    /// When each host was declared down on the verdicts of two colluding watchers.
+    falsely_accused_at: BTreeMap<usize, Mono>,
 }
 
 impl Checker for Deaths {
@@ -47,25 +47,26 @@ impl Checker for Deaths {
 
     fn observe(&mut self, cluster: &Cluster, host: usize, event: &Observed<'_>) -> Result<(), String> {
         match event {
-            Observed::Leaving => drop(self.gone.insert(host)),
+            Observed::Leaving => drop(self.departed.insert(host)),
             Observed::Started => {
-                self.gone.remove(&host);
-                self.dead.remove(&host);
+                self.departed.remove(&host);
+                self.declared_down.remove(&host);
                 self.doubts.remove(&host);
             }
             Observed::Output(Output::Notify(event)) if !cluster.is_controlled(host) => match event.kind {
                 EventKind::SelfDoubt => drop(self.doubts.insert(host, (cluster.time, true))),
                 EventKind::SelfDoubtOver => {
-                    if let Some((_, on)) = self.doubts.get_mut(&host) {
-                        *on = false;
+                    if let Some((_, is_active)) = self.doubts.get_mut(&host) {
+                        *is_active = false;
                     }
                 }
                 EventKind::MemberDown
-                    if !self.gone.contains(&host) && event.cause.as_deref() != Some("it said goodbye") =>
+                    if !self.departed.contains(&host)
+                        && event.cause.as_deref() != Some("it said goodbye") =>
                 {
-                    self.sound(cluster, host, event)?;
-                    alone(cluster, host, event)?;
-                    return self.doubted(cluster, host, event);
+                    self.check_not_healthy(cluster, host, event)?;
+                    check_multiple_verdicts(cluster, host, event)?;
+                    return self.check_self_doubt(cluster, host, event);
                 }
                 _ => {}
             },
@@ -76,71 +77,81 @@ impl Checker for Deaths {
 }
 
 impl Deaths {
-    /// Whether the one that is declared dead gave any reason.
-    fn sound(&mut self, cluster: &Cluster, host: usize, event: &Event) -> Result<(), String> {
+    /// Checks that the node declared down has recently been affected by a fault.
+    fn check_not_healthy(&mut self, cluster: &Cluster, host: usize, event: &Event) -> Result<(), String> {
         let Some(dead) = event.about.and_then(|id| cluster.host_of(&id)) else { return Ok(()) };
-        if self.gone.contains(&dead) || cluster.is_controlled(dead) {
+        if self.departed.contains(&dead) || cluster.is_controlled(dead) {
             return Ok(());
         }
-        let all =
-            [cluster.linked_for(), cluster.fair_for(), cluster.steady_for(dead), cluster.steady_for(host)];
+        let stable_times = [
+            cluster.time_since_link_fault(),
+            cluster.time_since_degradation(),
+            cluster.uptime_without_duplicate(dead),
+            cluster.uptime_without_duplicate(host),
+        ];
         let cause = event.cause.as_deref().unwrap_or_default();
-        // One that its victim shut out as revoked finds it silent, and is right.
-        let authority = cluster.authority_at(dead, Known::Heard);
-        let is_shut_out = |i: usize| {
+        // A watcher that the victim rejects as revoked correctly finds the victim silent.
+        let authority = cluster.authority_at(dead, RecordSet::WithPending);
+        let is_revoked = |i: usize| {
             let key = cluster.hosts[i].id.into();
             authority.as_ref().is_some_and(|authority| authority.is_revoked(&key))
         };
-        // One whose links went to its clone hears nobody, and says so.
-        let liars = cause.split([' ', ',']).filter(|word| {
+        // A watcher whose links were taken over by its clone receives no heartbeats, and reports that.
+        let unreliable_watchers = cause.split([' ', ',']).filter(|word| {
             let witness = cluster.hosts.iter().position(|h| h.name == *word);
-            witness.is_some_and(|i| cluster.is_controlled(i) || is_shut_out(i) || cluster.has_twin(i))
+            witness.is_some_and(|i| {
+                cluster.is_controlled(i) || is_revoked(i) || cluster.has_running_duplicate(i)
+            })
         });
-        if liars.count() > 1 {
-            self.framed.insert(dead, cluster.time);
+        if unreliable_watchers.count() > 1 {
+            self.falsely_accused_at.insert(dead, cluster.time);
             return Ok(());
         }
-        // Whoever believed the liars does not answer the one that they framed.
-        let framed = |i: usize| self.framed.get(&i).is_some_and(|at| cluster.time.since(*at) < SOUND_FOR);
-        if all.iter().any(|calm| *calm < SOUND_FOR)
+        // Nodes that accepted the false verdicts do not respond to the accused node.
+        let was_falsely_accused = |i: usize| {
+            self.falsely_accused_at.get(&i).is_some_and(|at| cluster.time.since(*at) < STABLE_TIME_MIN)
+        };
+        if stable_times.iter().any(|stable_for| *stable_for < STABLE_TIME_MIN)
             || !cluster.connected(host, dead)
-            || framed(host)
-            || framed(dead)
+            || was_falsely_accused(host)
+            || was_falsely_accused(dead)
         {
             return Ok(());
         }
         let name = &cluster.hosts[dead].name;
-        Err(format!("it holds {name} for dead, with which nothing is wrong: {cause}"))
+        Err(format!("the node declared {name} down, although that member is healthy: {cause}"))
     }
 
-    /// Whether it judges others that should doubt itself.
-    fn doubted(&mut self, cluster: &Cluster, host: usize, event: &Event) -> Result<(), String> {
+    /// Checks that a host does not declare members down while it is, or should be, in self-doubt.
+    fn check_self_doubt(&mut self, cluster: &Cluster, host: usize, event: &Event) -> Result<(), String> {
         let (Some(node), Some(dead)) = (cluster.hosts[host].node.as_ref(), event.about) else {
             return Ok(());
         };
         let doubt = self.doubts.get(&host);
         if doubt.is_some_and(|(_, on)| *on) {
-            return Err(format!("it doubts itself, and yet: {}", event.text));
+            return Err(format!("the node is in self-doubt, but declared a member down: {}", event.text));
         }
-        let all = self.dead.entry(host).or_default();
+        let all = self.declared_down.entry(host).or_default();
         all.insert(dead, cluster.time);
         all.retain(|other, at| {
-            cluster.time.since(*at) <= WINDOW && node.member_state(*other) == MemberState::Down
+            cluster.time.since(*at) <= LOSS_WINDOW && node.member_state(*other) == MemberState::Down
         });
-        // All that are declared dead at one moment are no longer among the others.
+        // Members declared down together are already missing from the alive count, so add them back.
         let others = node.alive_count().saturating_sub(1) + all.len();
-        let explained = doubt.is_some_and(|(since, _)| cluster.time.since(*since) <= EXPLAINS);
+        let explained = doubt.is_some_and(|(since, _)| cluster.time.since(*since) <= SELF_DOUBT_GRACE);
         if others + 1 >= MEMBERS_MIN && all.len() > others / 2 && !explained {
             let count = all.len();
-            return Err(format!("it declares {count} of {others} others dead without a doubt about itself"));
+            return Err(format!(
+                "the node declared {count} of {others} peers down without a doubt about itself (self-doubt)"
+            ));
         }
         Ok(())
     }
 }
 
-/// Whether it buries somebody on the word of one other: one watcher is enough only if
-/// it is itself the one, with no other in reach.
-fn alone(cluster: &Cluster, host: usize, event: &Event) -> Result<(), String> {
+/// Checks that a host does not declare a member down on a single verdict from another node. One watcher
+/// suffices only if it is the host itself and no other watcher is reachable.
+fn check_multiple_verdicts(cluster: &Cluster, host: usize, event: &Event) -> Result<(), String> {
     let cause = event.cause.as_deref().unwrap_or_default();
     let Some(watchers) = cause.strip_prefix("its watchers ").and_then(|rest| rest.strip_suffix(" agree"))
     else {
@@ -151,7 +162,7 @@ fn alone(cluster: &Cluster, host: usize, event: &Event) -> Result<(), String> {
     let own = cluster.host_of(&cluster.hosts[host].id).unwrap_or(host);
     match (names.next(), names.next()) {
         (Some(one), None) if one != cluster.hosts[own].name => {
-            Err(format!("{}, and {one} alone says so", event.text))
+            Err(format!("{}, but watcher {one} alone says so", event.text))
         }
         _ => Ok(()),
     }

@@ -1,11 +1,11 @@
-//! No slot of exclusive work runs on two hosts at the same moment.
+//! Checks that no slot of exclusive work runs on two hosts at the same time.
 //!
-//! Judged by what executors were told to run, whatever nodes believe: whenever one begins, and
-//! when a host wakes that stood still. While it did it ran nothing; what others began meanwhile
-//! has ended on it before it does anything else.
+//! The check uses the instances that executors actually run, not the nodes' own state. It runs whenever an
+//! instance starts and whenever a frozen host resumes. A frozen host runs nothing; on resuming, it must first
+//! stop any slot that another host started in the meantime.
 //!
-//! Voters lend to a key: two processes with one key both run what it has, until the younger ends
-//! (see [`Twins`](super::Twins)). What they do to its data is judged as that of all others.
+//! Voters grant leases to a key, so two processes with one key both run its slots until the newer one exits
+//! (see [`Twins`](super::Twins)). Their writes are checked like all others.
 
 use super::{Checker, Observed};
 use crate::cluster::Cluster;
@@ -14,15 +14,15 @@ use orbweave_model::WorkloadName;
 use orbweave_state::record::RecordKind;
 use std::collections::BTreeSet;
 
-/// See the [module](self).
+/// Checks that no slot of exclusive work runs on two hosts at the same time. See the [module](self).
 #[derive(Debug, Default)]
 pub struct OneAtATime {
-    /// Workloads that people asked to be exclusive.
+    /// Workloads that were submitted as exclusive.
     exclusive: BTreeSet<String>,
-    /// What the node is just having started.
-    begun: Vec<(WorkloadName, u32)>,
-    /// Hosts that woke, and have not done anything yet.
-    woken: BTreeSet<usize>,
+    /// Slots that the node is starting in its current outputs.
+    starting_slots: Vec<(WorkloadName, u32)>,
+    /// Hosts that were resumed and have not yet finished handling an input.
+    resumed_hosts: BTreeSet<usize>,
 }
 
 impl Checker for OneAtATime {
@@ -45,26 +45,29 @@ impl Checker for OneAtATime {
                 }
             }
             Observed::Output(Output::Start(start)) if self.exclusive.contains(start.workload.as_str()) => {
-                self.begun.push((start.workload.clone(), start.slot));
+                self.starting_slots.push((start.workload.clone(), start.slot));
             }
-            Observed::Thawed => drop(self.woken.insert(host)),
-            Observed::Killed => drop(self.woken.remove(&host)),
+            Observed::Thawed => drop(self.resumed_hosts.insert(host)),
+            Observed::Killed => drop(self.resumed_hosts.remove(&host)),
             Observed::Settled => {
-                let mut looked_at = std::mem::take(&mut self.begun);
-                if self.woken.remove(&host) {
+                let mut to_check = std::mem::take(&mut self.starting_slots);
+                if self.resumed_hosts.remove(&host) {
                     let all = cluster.hosts[host].instances.values();
                     let all = all.filter(|x| self.exclusive.contains(x.workload.as_str()));
-                    looked_at.extend(all.map(|x| (x.workload.clone(), x.slot)));
+                    to_check.extend(all.map(|x| (x.workload.clone(), x.slot)));
                 }
-                for (name, slot) in looked_at {
+                for (name, slot) in to_check {
                     let runs = |(i, other): &(usize, &crate::host::Host)| {
                         *i != host
-                            && cluster.twin_of(host) != Some(*i)
+                            && cluster.duplicate_of(host) != Some(*i)
                             && !other.frozen
                             && other.instances.values().any(|x| x.workload == name && x.slot == slot)
                     };
                     if let Some((_, other)) = cluster.up().find(runs) {
-                        return Err(format!("it runs {name}/{slot}, and so does {}", other.name));
+                        return Err(format!(
+                            "the node runs exclusive slot {name}/{slot}, and so does {}",
+                            other.name
+                        ));
                     }
                 }
             }

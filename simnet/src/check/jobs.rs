@@ -1,7 +1,7 @@
-//! What was said of a lot of a job once holds for good; and what was accepted ends.
+//! Checks that the reported outcome of a job's batch never changes, and that every accepted job finishes.
 //!
-//! Judged by what a client would be told that reaches all stewards which are up: who reaches
-//! fewer is told less, never something else.
+//! The check takes the view of a client that reaches all running job coordinators. A client that reaches
+//! fewer sees fewer outcomes, but never different ones.
 
 use super::{Checker, Observed};
 use crate::cluster::Cluster;
@@ -14,24 +14,24 @@ use orbweave_state::record::RecordKind;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// See the [module](self).
+/// Checks that batch outcomes are final and that accepted jobs finish. See the [module](self).
 #[derive(Debug, Default)]
 pub struct Jobs {
-    /// Jobs that were accepted, each with the one whose output it reads.
+    /// Accepted jobs, each with the job whose output it reads, if any.
     accepted: BTreeMap<String, Option<String>>,
-    /// What was said of each lot.
-    said: BTreeMap<(String, u32), Conclusion>,
-    /// Lots that some worker began to run.
-    begun: BTreeSet<(String, u32)>,
-    /// Jobs of which a host wrote something down.
-    written: BTreeMap<usize, BTreeSet<String>>,
+    /// The last reported outcome of each batch.
+    reported_outcomes: BTreeMap<(String, u32), Conclusion>,
+    /// Batches that a worker has started.
+    started_batches: BTreeSet<(String, u32)>,
+    /// For each host, the jobs for which it has written state that is not yet checked.
+    written_jobs: BTreeMap<usize, BTreeSet<String>>,
 }
 
-/// The conclusions of a job's lots, as a client would be told now, and how many lots it has. Where
-/// stewards have several jobs of one name, it is the one that most of them have.
+/// Returns the outcomes of a job's batches as a client would currently see them, and the number of batches.
+/// If the coordinators have several jobs with this name, uses the one that most of them have.
 pub fn told(cluster: &Cluster, job: &str) -> Option<(BTreeMap<u32, Conclusion>, u32)> {
     let job = job.parse().ok()?;
-    // Of two with one key a client reaches one.
+    // A client reaches only one of two processes with the same key.
     let nodes = cluster.up().filter(|(i, host)| {
         !cluster.is_clone(*i) || cluster.host_of(&host.id).is_none_or(|i| !cluster.hosts[i].is_up())
     });
@@ -47,8 +47,9 @@ pub fn told(cluster: &Cluster, job: &str) -> Option<(BTreeMap<u32, Conclusion>, 
     Some((concluded(&spec, &reports), spec.lots()))
 }
 
-/// Whether what was said still is. Only the certainty that a lot did not run may be lost.
-fn holds(before: &Conclusion, now: &Conclusion) -> bool {
+/// Returns whether a new outcome is consistent with an earlier one. Only the certainty that a batch did not
+/// run may be lost.
+fn is_consistent(before: &Conclusion, now: &Conclusion) -> bool {
     match (before, now) {
         (Conclusion::NotRun(before), Conclusion::GivenUp(now)) => before == now,
         _ => before == now,
@@ -75,7 +76,7 @@ impl Checker for Jobs {
                 }
             }
             Observed::Output(Output::RunLot(run)) => {
-                self.begun.insert((run.job.to_string(), run.lot));
+                self.started_batches.insert((run.job.to_string(), run.lot));
             }
             Observed::Output(Output::Persist { writes, .. }) => {
                 let keys = writes.iter().filter_map(|write| match write {
@@ -83,24 +84,27 @@ impl Checker for Jobs {
                     _ => None,
                 });
                 for job in keys {
-                    self.written.entry(host).or_default().insert(job.to_owned());
+                    self.written_jobs.entry(host).or_default().insert(job.to_owned());
                 }
             }
-            // Another batch may have become durable: then it is looked at with the next one.
+            // Wait until no write is pending, so that all of the host's writes are checked together.
             Observed::Settled
-                if self.written.contains_key(&host) && cluster.hosts[host].disk.pending() == 0 =>
+                if self.written_jobs.contains_key(&host) && cluster.hosts[host].disk.pending() == 0 =>
             {
-                for job in self.written.remove(&host).unwrap_or_default() {
+                for job in self.written_jobs.remove(&host).unwrap_or_default() {
                     let Some((told, _)) = told(cluster, &job) else { continue };
-                    for (lot, now) in told {
-                        let key = (job.clone(), lot);
-                        if matches!(now, Conclusion::NotRun(_)) && self.begun.contains(&key) {
-                            return Err(format!("lot {lot} of {job} is said not to have run, and did"));
-                        }
-                        let before = self.said.insert(key, now.clone()).unwrap_or_else(|| now.clone());
-                        if !holds(&before, &now) {
+                    for (batch, now) in told {
+                        let key = (job.clone(), batch);
+                        if matches!(now, Conclusion::NotRun(_)) && self.started_batches.contains(&key) {
                             return Err(format!(
-                                "lot {lot} of {job} ended as {before:?}, and now as {now:?}"
+                                "batch {batch} of {job} is reported as not run, but a worker started it"
+                            ));
+                        }
+                        let before =
+                            self.reported_outcomes.insert(key, now.clone()).unwrap_or_else(|| now.clone());
+                        if !is_consistent(&before, &now) {
+                            return Err(format!(
+                                "batch {batch} of {job} was reported as {before:?}, and now as {now:?}"
                             ));
                         }
                     }
@@ -113,15 +117,18 @@ impl Checker for Jobs {
 
     fn at_end(&mut self, cluster: &Cluster) -> Result<(), String> {
         for (job, source) in &self.accepted {
-            // What reads from a job that was never accepted waits for it until its own time is over.
+            // A job whose source job was never accepted waits for it until its own deadline.
             if source.as_ref().is_some_and(|source| !self.accepted.contains_key(source)) {
                 continue;
             }
-            let Some((told, lots)) = told(cluster, job) else {
-                return Err(format!("{job} was accepted, and nobody knows of it"));
+            let Some((told, batch_count)) = told(cluster, job) else {
+                return Err(format!("{job} was accepted, but no node has a record of it"));
             };
-            if told.len() as u64 != u64::from(lots) {
-                return Err(format!("{job} was accepted, and {} of its {lots} lots have an end", told.len()));
+            if told.len() as u64 != u64::from(batch_count) {
+                return Err(format!(
+                    "{job} was accepted, but only {} of its {batch_count} batches have an outcome",
+                    told.len()
+                ));
             }
         }
         Ok(())

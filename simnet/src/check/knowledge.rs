@@ -1,4 +1,4 @@
-//! What a host knows, by what is on its disk or on its way there.
+//! Derives a host's view of the mesh from the durable and pending records on its disk.
 
 use crate::cluster::Cluster;
 use crate::cluster::reader::disk_key;
@@ -13,71 +13,83 @@ use orbweave_state::record::{Record, RecordKind};
 use orbweave_trust::{Authority, Genesis, Roles};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Which of its records a host goes by. What people hand in counts for a node once it is
-/// durable, and what peers send as soon as it is on its way to the disk: seen from
-/// outside, a node may go by either.
+/// Selects which of a host's records to use. A node applies submitted records once they are durable, and
+/// records from peers as soon as their write is pending. Seen from outside, it may therefore act on either
+/// set.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Known {
+pub(super) enum RecordSet {
     Durable,
-    Heard,
+    WithPending,
 }
 
 impl Cluster {
-    pub(super) fn known_at(&self, i: usize, known: Known, kind: RecordKind, key: Option<&str>) -> Vec<&[u8]> {
-        match known {
-            Known::Durable => self.hosts[i].disk.durable_about(kind, key),
-            Known::Heard => self.hosts[i].disk.about(kind, key),
+    pub(super) fn records_at(
+        &self,
+        i: usize,
+        record_set: RecordSet,
+        kind: RecordKind,
+        key: Option<&str>,
+    ) -> Vec<&[u8]> {
+        match record_set {
+            RecordSet::Durable => self.hosts[i].disk.durable_about(kind, key),
+            RecordSet::WithPending => self.hosts[i].disk.about(kind, key),
         }
     }
 
-    /// What others said, as a host knows, and what it said itself, by which it goes only once
-    /// it is durable.
-    fn said_at(&self, i: usize, known: Known, kind: RecordKind, key: Option<&str>) -> Vec<Record> {
+    /// Returns the records in effect on a host: other authors' records from the given set, and its own only
+    /// if they are durable.
+    fn effective_records_at(
+        &self,
+        i: usize,
+        record_set: RecordSet,
+        kind: RecordKind,
+        key: Option<&str>,
+    ) -> Vec<Record> {
         let mine = |record: &Record| record.id().author == self.hosts[i].id.into();
         let read =
             |bytes: Vec<&[u8]>| bytes.into_iter().filter_map(|bytes| self.read(bytes)).collect::<Vec<_>>();
-        let mut records = read(self.known_at(i, known, kind, key));
+        let mut records = read(self.records_at(i, record_set, kind, key));
         records.retain(|record| !mine(record));
-        records.extend(read(self.known_at(i, Known::Durable, kind, key)).into_iter().filter(mine));
+        records.extend(read(self.records_at(i, RecordSet::Durable, kind, key)).into_iter().filter(mine));
         records
     }
 
-    /// Who may do what, as a host has heard.
-    pub(super) fn authority_at(&self, i: usize, known: Known) -> Option<Authority> {
-        let (mesh, genesis) = Genesis::verify(&self.world.genesis, None, &*self.check).ok()?;
+    /// Returns the roles and revocations that follow from a host's trust records.
+    pub(super) fn authority_at(&self, i: usize, record_set: RecordSet) -> Option<Authority> {
+        let (mesh, genesis) = Genesis::verify(&self.world.genesis, None, &*self.signature_cache).ok()?;
         let mut authority = Authority::new(mesh, genesis);
-        for bytes in self.known_at(i, known, RecordKind::TRUST, None) {
+        for bytes in self.records_at(i, record_set, RecordKind::TRUST, None) {
             if let Some(record) = self.read(bytes) {
-                let _ = authority.apply(record.body(), &*self.check);
+                let _ = authority.apply(record.body(), &*self.signature_cache);
             }
         }
         Some(authority)
     }
 
-    /// The specification of a workload that holds for a host, with as many replicas as its
-    /// quota covers.
-    pub(super) fn desired_at(
+    /// Returns the specification of a workload that is in effect on a host, with the replica count limited by
+    /// its quota.
+    pub(super) fn effective_spec_at(
         &self,
         i: usize,
-        known: Known,
+        record_set: RecordSet,
         name: &str,
         authority: &Authority,
     ) -> Option<WorkloadSpec> {
-        let (spec, _) = self.asked_at(i, known, name, authority)?;
-        let replicas = self.covered_at(i, known, name, &spec, authority);
+        let (spec, _) = self.requested_spec_at(i, record_set, name, authority)?;
+        let replicas = self.replicas_within_quota(i, record_set, name, &spec, authority);
         Some(WorkloadSpec { replicas, ..spec })
     }
 
-    /// The specification of a workload that people asked for, and when: the highest
-    /// generation, then reading, then author, of those that may operate.
-    pub(super) fn asked_at(
+    /// Returns the submitted specification of a workload and its timestamp. Among records by operator keys,
+    /// the highest generation wins, then the highest HLC timestamp, then the highest author.
+    pub(super) fn requested_spec_at(
         &self,
         i: usize,
-        known: Known,
+        record_set: RecordSet,
         name: &str,
         authority: &Authority,
     ) -> Option<(WorkloadSpec, Wall)> {
-        let records = self.known_at(i, known, RecordKind::WORKLOAD, Some(name)).into_iter();
+        let records = self.records_at(i, record_set, RecordKind::WORKLOAD, Some(name)).into_iter();
         let entitled = records
             .filter_map(|bytes| self.read(bytes))
             .filter(|record| authority.was_entrusted(&record.id().author, Roles::OPERATE));
@@ -89,22 +101,29 @@ impl Cluster {
         last.map(|(_, hlc, _, spec)| (spec, hlc.wall))
     }
 
-    /// Whether a node is a place for work, as a host has heard: the highest generation,
-    /// then reading, then author, of those that may operate.
-    pub(super) fn service_at(&self, i: usize, known: Known, node: NodeId, authority: &Authority) -> Service {
+    /// Returns whether `node` is open, cordoned or drained according to a host's records. Among records by
+    /// operator keys, the highest generation wins, then the highest HLC timestamp, then the highest author.
+    pub(super) fn cordon_state_at(
+        &self,
+        i: usize,
+        record_set: RecordSet,
+        node: NodeId,
+        authority: &Authority,
+    ) -> Service {
         let key = node.to_string();
-        let records = self.known_at(i, known, RecordKind::CORDON, Some(&key)).into_iter();
-        let said = records
+        let records = self.records_at(i, record_set, RecordKind::CORDON, Some(&key)).into_iter();
+        let cordons = records
             .filter_map(|bytes| self.read(bytes))
             .filter(|record| authority.was_entrusted(&record.id().author, Roles::OPERATE))
             .filter_map(|r| Some((Cordon::decode(r.body()).ok()?, r.hlc(), r.id().author)));
-        let last = said.max_by_key(|(cordon, hlc, author)| (cordon.generation, *hlc, *author));
+        let last = cordons.max_by_key(|(cordon, hlc, author)| (cordon.generation, *hlc, *author));
         last.map_or(Service::Open, |(cordon, ..)| cordon.service)
     }
 
-    /// The workloads of which a node claims something, other than to drain it, as a host knows.
-    pub(super) fn held_at(&self, i: usize, known: Known, node: NodeId) -> Vec<String> {
-        let records = self.known_at(i, known, RecordKind::CLAIM, None).into_iter();
+    /// Returns the workloads in which `node` claims a slot that is not draining, according to a host's
+    /// records.
+    pub(super) fn held_workloads_at(&self, i: usize, record_set: RecordSet, node: NodeId) -> Vec<String> {
+        let records = self.records_at(i, record_set, RecordKind::CLAIM, None).into_iter();
         let claims = records.filter_map(|bytes| {
             let record = self.read(bytes)?;
             let claim = Claim::decode(record.body()).ok()?;
@@ -114,9 +133,9 @@ impl Cluster {
         claims.collect()
     }
 
-    /// What others claim of a workload, as a host knows.
-    pub(super) fn rivals_at(&self, i: usize, known: Known, name: &str) -> Vec<(NodeId, Claim)> {
-        let records = self.known_at(i, known, RecordKind::CLAIM, Some(name)).into_iter();
+    /// Returns other nodes' claims on a workload, according to a host's records.
+    pub(super) fn peer_claims_at(&self, i: usize, record_set: RecordSet, name: &str) -> Vec<(NodeId, Claim)> {
+        let records = self.records_at(i, record_set, RecordKind::CLAIM, Some(name)).into_iter();
         let claims = records.filter_map(|bytes| {
             let record = self.read(bytes)?;
             Some((NodeId::from(record.id().author), Claim::decode(record.body()).ok()?))
@@ -124,76 +143,90 @@ impl Cluster {
         claims.filter(|(holder, _)| *holder != self.hosts[i].id).collect()
     }
 
-    /// What leaders say that other zones hold of a workload, or other parts of a host's own,
-    /// as far as it goes by their word.
-    pub(super) fn allotted_elsewhere(&self, i: usize, known: Known, name: &str) -> Vec<(NodeId, Allotment)> {
+    /// Returns a workload's zone assignments from the leaders that a host recognizes but does not follow:
+    /// those of other zones, or of other parts of its own zone.
+    pub(super) fn remote_assignments_at(
+        &self,
+        i: usize,
+        record_set: RecordSet,
+        name: &str,
+    ) -> Vec<(NodeId, Allotment)> {
         let followed = self.hosts[i].node.as_ref().and_then(|node| node.followed_leader());
-        let mut allotted = self.allotted(i, known, name);
-        allotted.retain(|(leader, _)| Some(*leader) != followed);
-        allotted
+        let mut assignments = self.assignments_at(i, record_set, name);
+        assignments.retain(|(leader, _)| Some(*leader) != followed);
+        assignments
     }
 
-    /// What leaders say that zones hold of a workload, as far as a host goes by their word.
-    pub(super) fn allotted(&self, i: usize, known: Known, name: &str) -> Vec<(NodeId, Allotment)> {
-        let counted = self.leaders_at(i, known);
-        let records = self.said_at(i, known, RecordKind::ALLOTMENT, Some(name)).into_iter();
-        let allotments = records.filter_map(|record| {
+    /// Returns a workload's zone assignments from the leaders that a host recognizes.
+    pub(super) fn assignments_at(
+        &self,
+        i: usize,
+        record_set: RecordSet,
+        name: &str,
+    ) -> Vec<(NodeId, Allotment)> {
+        let recognized = self.leaders_at(i, record_set);
+        let records = self.effective_records_at(i, record_set, RecordKind::ALLOTMENT, Some(name)).into_iter();
+        let assignments = records.filter_map(|record| {
             Some((NodeId::from(record.id().author), Allotment::decode(record.body()).ok()?))
         });
-        allotments.filter(|(leader, _)| counted.contains(leader)).collect()
+        assignments.filter(|(leader, _)| recognized.contains(leader)).collect()
     }
 
-    /// What anybody ever said that a zone holds of a workload, as a host knows.
-    pub(super) fn allotted_to(&self, i: usize, zone: &str, name: &str) -> Vec<Claim> {
-        let records = self.known_at(i, Known::Heard, RecordKind::ALLOTMENT, Some(name)).into_iter();
-        let allotments = records.filter_map(|bytes| Allotment::decode(self.read(bytes)?.body()).ok());
-        allotments.filter(|allotment| allotment.zone == zone).map(|allotment| allotment.claim).collect()
+    /// Returns the slots of a workload that any leader has assigned to `zone`, according to a host's records.
+    pub(super) fn claims_assigned_to_zone(&self, i: usize, zone: &str, name: &str) -> Vec<Claim> {
+        let records =
+            self.records_at(i, RecordSet::WithPending, RecordKind::ALLOTMENT, Some(name)).into_iter();
+        let assignments = records.filter_map(|bytes| Allotment::decode(self.read(bytes)?.body()).ok());
+        assignments.filter(|assignment| assignment.zone == zone).map(|assignment| assignment.claim).collect()
     }
 
-    /// The leaders that count for a host: the one that it follows, whoever leads another part of its
-    /// zone, and those of other zones that this one does not call gone.
-    pub(super) fn leaders_at(&self, i: usize, known: Known) -> BTreeSet<NodeId> {
+    /// Returns the leaders that a host recognizes: the one it follows, leaders of other parts of its zone,
+    /// and leaders of other zones that its own leader does not list as gone.
+    pub(super) fn leaders_at(&self, i: usize, record_set: RecordSet) -> BTreeSet<NodeId> {
         let node = self.hosts[i].node.as_ref();
         let followed = node.and_then(|node| node.followed_leader());
-        let records = self.said_at(i, known, RecordKind::SUMMARY, None).into_iter();
+        let records = self.effective_records_at(i, record_set, RecordKind::SUMMARY, None).into_iter();
         let summaries: BTreeMap<NodeId, Summary> = records
             .filter_map(|record| {
                 Some((NodeId::from(record.id().author), Summary::decode(record.body()).ok()?))
             })
             .collect();
-        let word = followed.and_then(|leader| summaries.get(&leader));
-        // What a followed leader that leads no more said before holds, and no record says it any longer.
-        let is_gone = |leader: &NodeId| match word.filter(|word| word.office == Office::Leader) {
-            Some(word) => word.gone.contains(leader),
+        let leader_summary = followed.and_then(|leader| summaries.get(&leader));
+        // If the followed leader has stepped down, its last list still applies but is in no record, so read
+        // it from the node.
+        let is_gone = |leader: &NodeId| match leader_summary
+            .filter(|leader_summary| leader_summary.office == Office::Leader)
+        {
+            Some(leader_summary) => leader_summary.gone.contains(leader),
             None => node.is_some_and(|node| node.gone_leaders().contains(leader)),
         };
         let zone = &self.hosts[i].options.zone;
         let counts = |(leader, summary): &(&NodeId, &Summary)| {
             let own = summary.zone == *zone;
-            let is_apart = || word.is_some_and(|word| word.apart.contains(leader));
+            let is_apart =
+                || leader_summary.is_some_and(|leader_summary| leader_summary.apart.contains(leader));
             summary.office == Office::Leader
                 && if own { followed == Some(**leader) || is_apart() } else { !is_gone(leader) }
         };
         summaries.iter().filter(counts).map(|(leader, _)| *leader).collect()
     }
 
-    /// What a host's own disk says that it claims of a workload: what would be left of
-    /// it if the power went now.
+    /// Returns a host's own durable claim on a workload, which would survive a power loss.
     pub(super) fn durable_claim(&self, i: usize, name: &str) -> Option<Claim> {
         let key = disk_key(RecordKind::CLAIM, name, self.hosts[i].id.into());
         let record = self.read(self.hosts[i].disk.record(&key)?)?;
         Claim::decode(record.body()).ok()
     }
 
-    /// What a host said last that it claims of a workload, durable or not.
+    /// Returns a host's own latest claim on a workload, whether durable or pending.
     pub(super) fn last_claim(&self, i: usize, name: &str) -> Option<Claim> {
         let key = disk_key(RecordKind::CLAIM, name, self.hosts[i].id.into());
         let record = self.read(self.hosts[i].disk.newest(&key)?)?;
         Claim::decode(record.body()).ok()
     }
 
-    /// A host's wall clock, as its node corrects it.
-    pub(super) fn corrected(&self, i: usize) -> Wall {
+    /// Returns a host's wall-clock time, with its node's clock correction applied.
+    pub(super) fn corrected_wall_time(&self, i: usize) -> Wall {
         let wall = self.hosts[i].now(self.time).wall;
         self.hosts[i].node.as_ref().map_or(wall, |node| node.corrected(wall))
     }

@@ -1,9 +1,10 @@
-//! What a healed mesh comes to: polled until it holds, and demanded at the end.
+//! The state that a healed mesh must converge to. It is polled until reached, and required at the end of a
+//! run.
 
 use super::Checker;
-use super::knowledge::Known;
+use super::knowledge::RecordSet;
 use super::settled::{converged, members_agree};
-use super::yielding::View;
+use super::yielding::HostView;
 use crate::cluster::Cluster;
 use crate::host::Host;
 use orbweave_core::WorkloadSpec;
@@ -15,7 +16,7 @@ use orbweave_scheduler::rivals::{Holding, Phase};
 use orbweave_trust::{Authority, Release, RollbackGuard};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Demands [`whole`] at the end of a run.
+/// Checker that requires [`whole`] to succeed at the end of a run.
 #[derive(Debug)]
 pub struct Liveness;
 
@@ -33,46 +34,53 @@ impl Checker for Liveness {
     }
 }
 
-/// The mesh is whole: members agree, records are equal, and of each workload
+/// Checks that the mesh has fully converged: members agree, records are equal, and for each workload:
 ///
-/// - every slot has one holder, the same in all views, and it runs; or it has none, or one
-///   where it should not be, and then no live node would admit it: none has the labels and
-///   the room or may have one more, or the release is accepted no more, or nobody has the
-///   component;
-/// - executors run these and nothing else;
-/// - what is exclusive reaches its data.
+/// - every slot has one running holder, the same in all views. A slot may be vacant or misplaced only if no
+///   live node would admit it: no node has the labels and capacity within the placement rules, the release is
+///   not accepted, or no node has the component;
+/// - executors run exactly these slots;
+/// - exclusive work can reach its data.
 pub fn whole(cluster: &Cluster) -> Result<(), String> {
     members_agree(cluster)?;
     converged(cluster)?;
-    cluster.reaches_data()?;
-    cluster.reaches_stores()?;
-    (0..cluster.islands()).try_for_each(|island| whole_in(cluster, island))
+    cluster.check_exclusive_data_reachable()?;
+    cluster.check_stores_reachable()?;
+    (0..cluster.islands()).try_for_each(|island| check_island(cluster, island))
 }
 
-fn whole_in(cluster: &Cluster, island: usize) -> Result<(), String> {
+fn check_island(cluster: &Cluster, island: usize) -> Result<(), String> {
     let Some((first, _)) = cluster.on_land_in(island).next() else { return Ok(()) };
     let Some(node) = cluster.hosts[first].up() else { return Ok(()) };
     let mut names: BTreeSet<WorkloadName> = node.workloads().into_iter().map(|w| w.name).collect();
     let instances = cluster.up_in(island).flat_map(|(_, host)| host.instances.values());
     names.extend(instances.map(|instance| instance.workload.clone()));
-    let Some(authority) = cluster.authority_at(first, Known::Heard) else { return Ok(()) };
+    let Some(authority) = cluster.authority_at(first, RecordSet::WithPending) else { return Ok(()) };
     for name in names {
-        let spec = cluster.desired_at(first, Known::Heard, name.as_str(), &authority);
+        let spec = cluster.effective_spec_at(first, RecordSet::WithPending, name.as_str(), &authority);
         let all = cluster.zones_in(island);
         if spec.as_ref().is_some_and(|spec| spec.is_on_each_node()) {
             // Each zone has slots of its own.
             for zone in all {
-                whole_of(cluster, island, first, &BTreeSet::from([zone]), &name, spec.as_ref(), &authority)?;
+                check_workload(
+                    cluster,
+                    island,
+                    first,
+                    &BTreeSet::from([zone]),
+                    &name,
+                    spec.as_ref(),
+                    &authority,
+                )?;
             }
         } else {
-            whole_of(cluster, island, first, &all, &name, spec.as_ref(), &authority)?;
+            check_workload(cluster, island, first, &all, &name, spec.as_ref(), &authority)?;
         }
     }
     Ok(())
 }
 
-/// The same of one workload in zones that share its slots.
-fn whole_of(
+/// Checks that one workload has converged across `zones`, which share its slots.
+fn check_workload(
     cluster: &Cluster,
     island: usize,
     first: usize,
@@ -82,34 +90,35 @@ fn whole_of(
     authority: &Authority,
 ) -> Result<(), String> {
     let wanted = spec.filter(|spec| !spec.deleted).map_or(0, |spec| spec.replicas);
-    let holders = agreed(cluster, island, zones, name)?;
+    let holders = agreed_holders(cluster, island, zones, name)?;
     if let Some((slot, _)) = holders.range(wanted..).next() {
-        return Err(format!("{name}/{slot} is held, and there are {wanted} slots"));
+        return Err(format!("{name}/{slot} is held, but the workload has only {wanted} slots"));
     }
-    runs_as_held(cluster, island, zones, name, &holders)?;
+    check_instances_match_holders(cluster, island, zones, name, &holders)?;
     let Some(spec) = spec else { return Ok(()) };
-    all_on_one_revision(cluster, first, name, spec)?;
-    runs_as_claimed(cluster, island, name, spec)?;
-    // Rules between replicas are kept within a zone, by what its nodes know.
-    let zones: Vec<Part<'_>> =
-        zones.iter().filter_map(|zone| Part::of(cluster, island, zone, &holders)).collect();
+    check_rollout_complete(cluster, first, name, spec)?;
+    check_running_revisions(cluster, island, name, spec)?;
+    // Placement rules between replicas are enforced per zone, using the records of that zone's nodes.
+    let zones: Vec<ZoneSlots<'_>> =
+        zones.iter().filter_map(|zone| ZoneSlots::new(cluster, island, zone, &holders)).collect();
     let misplaced = |slot: &u32| match holders.get(slot) {
         None => true,
         Some(holder) => {
             let part = zones.iter().find(|part| part.holders.contains_key(slot));
-            part.is_some_and(|part| part.view(authority).yields(name.as_str(), *slot, *holder, spec))
+            part.is_some_and(|part| part.view(authority).should_yield(name.as_str(), *slot, *holder, spec))
         }
     };
-    let now = cluster.corrected(first);
+    let now = cluster.corrected_wall_time(first);
     let guard = RollbackGuard::new();
-    let release = Release::verify_for_resume(&spec.release, authority, &guard, now, &*cluster.check);
+    let release =
+        Release::verify_for_resume(&spec.release, authority, &guard, now, &*cluster.signature_cache);
     let component = release.ok().map(|release| release.statement().blake3);
     let somewhere = |hash| cluster.up_in(island).any(|(_, host)| host.blobs.contains(&hash));
     if !component.is_some_and(somewhere) {
         return Ok(());
     }
     for slot in (0..wanted).filter(misplaced) {
-        let admits = |part: &Part<'_>| {
+        let admits = |part: &ZoneSlots<'_>| {
             let view = part.view(authority);
             let hosts = cluster.on_land_of(island, part.zone);
             let mut hosts = hosts.map(|(_, host)| host);
@@ -117,22 +126,22 @@ fn whole_of(
             hosts.find(admits).map(|host| host.name.clone())
         };
         if let Some(host) = zones.iter().find_map(admits) {
-            return Err(format!("{name}/{slot} has no place of its own, and {host} would admit it"));
+            return Err(format!("{name}/{slot} is vacant or misplaced, although {host} would admit it"));
         }
     }
     Ok(())
 }
 
-/// What one zone holds of a workload, and a node of it.
-struct Part<'a> {
+/// The slots of a workload that one zone holds, and a host whose records represent the zone.
+struct ZoneSlots<'a> {
     cluster: &'a Cluster,
     zone: &'a str,
-    first: usize,
+    first_host: usize,
     holders: BTreeMap<u32, NodeId>,
 }
 
-impl<'a> Part<'a> {
-    fn of(
+impl<'a> ZoneSlots<'a> {
+    fn new(
         cluster: &'a Cluster,
         island: usize,
         zone: &'a str,
@@ -142,17 +151,22 @@ impl<'a> Part<'a> {
         let is_here =
             |id: &NodeId| cluster.host_of(id).is_some_and(|i| cluster.hosts[i].options.zone == zone);
         let holders = holders.iter().filter(|(_, id)| is_here(id)).map(|(slot, id)| (*slot, *id)).collect();
-        Some(Self { cluster, zone, first, holders })
+        Some(Self { cluster, zone, first_host: first, holders })
     }
 
-    fn view<'b>(&'b self, authority: &'b Authority) -> View<'b> {
-        View { cluster: self.cluster, host: self.first, known: Known::Heard, authority }
+    fn view<'b>(&'b self, authority: &'b Authority) -> HostView<'b> {
+        HostView {
+            cluster: self.cluster,
+            host: self.first_host,
+            record_set: RecordSet::WithPending,
+            authority,
+        }
     }
 }
 
-/// A rollout that nobody says failed has reached every slot that is held by a node with the labels that are
-/// required: others go on with what they run.
-fn all_on_one_revision(
+/// Checks that a rollout, unless reported as failed, has reached every slot whose holder has the required
+/// labels. Other holders keep their current revision.
+fn check_rollout_complete(
     cluster: &Cluster,
     host: usize,
     name: &WorkloadName,
@@ -164,28 +178,28 @@ fn all_on_one_revision(
     if spec.deleted || failed || !accepted || cluster.hosts[host].node.is_none() {
         return Ok(());
     }
-    let other = |slot: &SlotReport| {
+    let is_outdated = |slot: &SlotReport| {
         slot.generation.is_some_and(|generation| generation != spec.generation)
-            && slot.holding.as_ref().is_some_and(|holding| cluster.qualifies(&holding.holder, spec))
+            && slot.holding.as_ref().is_some_and(|holding| cluster.has_required_labels(&holding.holder, spec))
     };
-    match node.slots(name).into_iter().find(other) {
+    match node.slots(name).into_iter().find(is_outdated) {
         Some(slot) => {
-            let (slot, is) = (slot.slot, slot.generation);
-            Err(format!("{name}/{slot} runs generation {is:?}, and {} is wanted", spec.generation))
+            let (slot, actual) = (slot.slot, slot.generation);
+            Err(format!("{name}/{slot} runs generation {actual:?}, expected {}", spec.generation))
         }
         None => Ok(()),
     }
 }
 
-/// What an executor runs of a slot that answers with the wanted generation is the wanted
-/// release, in the wanted environment.
-fn runs_as_claimed(
+/// Checks that each slot reported at the desired generation actually runs the desired release and
+/// environment.
+fn check_running_revisions(
     cluster: &Cluster,
     island: usize,
     name: &WorkloadName,
     spec: &WorkloadSpec,
 ) -> Result<(), String> {
-    let Ok(release) = Release::read(&spec.release, &*cluster.check) else { return Ok(()) };
+    let Ok(release) = Release::read(&spec.release, &*cluster.signature_cache) else { return Ok(()) };
     for (_, host) in cluster.up_in(island) {
         let Some(node) = host.up() else { continue };
         let wanted: BTreeSet<u32> = node
@@ -202,7 +216,7 @@ fn runs_as_claimed(
             if !same || !instance.running {
                 let slot = instance.slot;
                 return Err(format!(
-                    "{} says that {name}/{slot} runs generation {}, and it runs {instance:?}",
+                    "{} reports that {name}/{slot} runs generation {}, but its executor runs {instance:?}",
                     host.name, spec.generation
                 ));
             }
@@ -211,9 +225,9 @@ fn runs_as_claimed(
     Ok(())
 }
 
-/// The holder of each slot, if all views of its zone name the same one, which runs, and no
-/// two of these zones hold it.
-pub(super) fn agreed(
+/// Returns the holder of each slot. Fails unless all nodes in a zone see the same running holder, and no two
+/// of `zones` hold the same slot.
+pub(super) fn agreed_holders(
     cluster: &Cluster,
     island: usize,
     zones: &BTreeSet<&str>,
@@ -221,7 +235,7 @@ pub(super) fn agreed(
 ) -> Result<BTreeMap<u32, NodeId>, String> {
     let mut all = BTreeMap::new();
     for zone in zones {
-        for (slot, holder) in agreed_in(cluster, island, zone, name)? {
+        for (slot, holder) in agreed_holders_in_zone(cluster, island, zone, name)? {
             if all.insert(slot, holder).is_some() {
                 return Err(format!("{name}/{slot} is held in two zones"));
             }
@@ -230,7 +244,7 @@ pub(super) fn agreed(
     Ok(all)
 }
 
-fn agreed_in(
+fn agreed_holders_in_zone(
     cluster: &Cluster,
     island: usize,
     zone: &str,
@@ -243,15 +257,15 @@ fn agreed_in(
         for report in node.slots(name) {
             let Some(Holding { holder, phase, .. }) = report.holding else { continue };
             if phase != Phase::Running {
-                return Err(format!("{} sees {name}/{} {phase:?}", host.name, report.slot));
+                return Err(format!("{} sees {name}/{} in phase {phase:?}", host.name, report.slot));
             }
             if holders.insert(report.slot, holder).is_some() {
-                return Err(format!("{} sees rivals for {name}/{}", host.name, report.slot));
+                return Err(format!("{} sees conflicting claims on {name}/{}", host.name, report.slot));
             }
         }
         match &agreed {
             Some((other, seen)) if *seen != holders => {
-                return Err(format!("{other} and {} see other holders of {name}", host.name));
+                return Err(format!("{other} and {} see different holders of {name}", host.name));
             }
             _ => agreed = Some((&host.name, holders)),
         }
@@ -259,8 +273,9 @@ fn agreed_in(
     Ok(agreed.map(|(_, holders)| holders).unwrap_or_default())
 }
 
-/// Executors of these zones run a workload's slots where they are held, and nothing else of it.
-pub(super) fn runs_as_held(
+/// Checks that the executors in `zones` run each slot of a workload on its holder, and run no other slot of
+/// it.
+pub(super) fn check_instances_match_holders(
     cluster: &Cluster,
     island: usize,
     zones: &BTreeSet<&str>,
@@ -277,18 +292,18 @@ pub(super) fn runs_as_held(
     }
     let differs = |(slot, holder): &(&u32, &NodeId)| running.get(slot) != Some(holder);
     if let Some((slot, _)) = holders.iter().find(differs) {
-        return Err(format!("{name}/{slot} does not run where it is held"));
+        return Err(format!("{name}/{slot} is not running on its holder"));
     }
     match running.keys().find(|slot| !holders.contains_key(slot)) {
-        Some(slot) => Err(format!("{name}/{slot} runs, and nobody holds it")),
+        Some(slot) => Err(format!("{name}/{slot} is running, but has no holder")),
         None => Ok(()),
     }
 }
 
-/// Whether a host has the labels and the room for one more replica, by what its executor
-/// runs, and does not fail at starting it.
+/// Returns whether a host has the labels and capacity for one more replica, given its running instances, and
+/// is able to start it.
 fn would_admit(
-    view: &View<'_>,
+    view: &HostView<'_>,
     host: &Host,
     name: &WorkloadName,
     spec: &WorkloadSpec,
@@ -299,25 +314,25 @@ fn would_admit(
     let Some(node) = host.up() else { return false };
     let specs: BTreeMap<WorkloadName, WorkloadSpec> =
         node.workloads().into_iter().map(|w| (w.name, w.spec)).collect();
-    let place = |need: &Resources| Resources { instances: need.instances.max(1), ..*need };
+    let with_instance = |need: &Resources| Resources { instances: need.instances.max(1), ..*need };
     let slots: BTreeSet<(&WorkloadName, u32)> =
         host.instances.values().map(|instance| (&instance.workload, instance.slot)).collect();
-    let needs = slots.iter().filter_map(|(name, _)| specs.get(*name)).map(|spec| place(&spec.need));
+    let needs = slots.iter().filter_map(|(name, _)| specs.get(*name)).map(|spec| with_instance(&spec.need));
     let used = needs.fold(Resources::default(), |sum, need| sum.plus(&need));
-    let lies = cluster.host_of(&host.id).is_some_and(|i| cluster.is_controlled(i));
-    // A satellite takes something only in its contact.
+    let is_malicious = cluster.host_of(&host.id).is_some_and(|i| cluster.is_controlled(i));
+    // A satellite accepts slots only during a contact.
     !host.is_scheduled()
-        && cluster.service_at(view.host, view.known, host.id, view.authority) == Service::Open
-        && view.conflict(name.as_str(), host.id, spec).is_none()
-        && may_join(cluster, host, spec, slot, holders)
+        && cluster.cordon_state_at(view.host, view.record_set, host.id, view.authority) == Service::Open
+        && view.conflicting_workload(name.as_str(), host.id, spec).is_none()
+        && satisfies_spread(cluster, host, spec, slot, holders)
         && !host.options.broken
-        && !lies
+        && !is_malicious
         && spec.requires.matches(&host.options.labels)
-        && host.options.capacity.minus(&used).fits(&place(&spec.need))
+        && host.options.capacity.minus(&used).fits(&with_instance(&spec.need))
 }
 
-/// Whether one more replica on a host keeps to how they shall be spread.
-fn may_join(
+/// Returns whether one more replica on a host would satisfy the workload's spread constraints.
+fn satisfies_spread(
     cluster: &Cluster,
     host: &Host,
     spec: &WorkloadSpec,
@@ -346,7 +361,7 @@ fn may_join(
         }
         let there = replicas.get(&here).copied().unwrap_or(0);
         let fewest = replicas.values().min().copied().unwrap_or(0);
-        spread.at_most.is_none_or(|most| there < most)
+        spread.at_most.is_none_or(|max| there < max)
             && spread.max_skew.is_none_or(|skew| there - fewest.min(there) < skew)
     })
 }

@@ -1,12 +1,11 @@
-//! No workload gets a message that it may not have, and none that was acknowledged is lost: each workload that
-//! subscribed gets it once all is healed, if its lifetime is not over.
+//! Checks that messages reach only subscribers, and that no acknowledged message is lost: after healing,
+//! every subscribed workload receives it unless it has expired.
 //!
-//! A disk that is lost takes the messages with it that waited there, and so does a host that lied: what was ever on
-//! such a disk is nobody's debt.
+//! Messages that were ever stored on a lost disk or a malicious host are exempt from the delivery check.
 
 use super::{Checker, Observed};
 use crate::cluster::Cluster;
-use crate::cluster::messages::Sent;
+use crate::cluster::messages::PublishedMessage;
 use orbweave_core::io::Write;
 use orbweave_core::letter::Letter;
 use orbweave_core::messages::custody::CustodyMessage;
@@ -18,47 +17,50 @@ use orbweave_state::record::RecordKind;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// All nodes know of a new subscriber after this, where nothing is cut off.
-const KNOWN_AFTER: Duration = Duration::from_secs(30);
+/// Time after which all nodes have a new subscription, in the absence of partitions.
+const SUBSCRIPTION_PROPAGATION_TIME: Duration = Duration::from_secs(30);
 
-/// See the [module](self).
+/// Checks that acknowledged messages arrive, and only at subscribers. See the [module](self).
 #[derive(Debug, Default)]
 pub struct Messages {
-    /// All that was ever said of the topics of each workload, and when.
+    /// The history of each workload's topic settings, with their submission times.
     topics: BTreeMap<WorkloadName, Vec<(Mono, Topics)>>,
-    /// The hosts that had each message on their disks, by the beginning of its key.
+    /// The hosts that have stored each message, by key prefix.
     custodians: BTreeMap<Vec<u8>, BTreeSet<usize>>,
-    /// Hosts that lost what was on their disks.
-    forgetful: BTreeSet<usize>,
-    /// Messages that were offered to hosts that lie, by the beginning of their keys.
-    offered_to_liars: BTreeSet<Vec<u8>>,
+    /// Hosts that lost data from their disks.
+    hosts_with_data_loss: BTreeSet<usize>,
+    /// Key prefixes of the messages that were offered to malicious hosts.
+    offered_to_malicious: BTreeSet<Vec<u8>>,
 }
 
 impl Messages {
-    /// Whether a workload subscribes to a topic for so long that every node knew of it at a time.
-    fn subscribed(&self, workload: &WorkloadName, topic: &Topic, at: Mono) -> bool {
-        let said = self.topics.get(workload).into_iter().flatten().rev();
-        let since = said.take_while(|(_, topics)| topics.subscribes_to(topic)).last();
-        since.is_some_and(|(since, _)| *since + KNOWN_AFTER <= at)
+    /// Returns whether a workload is subscribed to a topic, and the subscription had reached every node by
+    /// time `at`.
+    fn was_subscribed_at(&self, workload: &WorkloadName, topic: &Topic, at: Mono) -> bool {
+        let history = self.topics.get(workload).into_iter().flatten().rev();
+        let since = history.take_while(|(_, topics)| topics.subscribes_to(topic)).last();
+        since.is_some_and(|(since, _)| *since + SUBSCRIPTION_PROPAGATION_TIME <= at)
     }
 
-    fn may_have(&self, cluster: &Cluster, delivery: &Delivery) -> Result<(), String> {
+    fn check_delivery(&self, cluster: &Cluster, delivery: &Delivery) -> Result<(), String> {
         let Delivery { workload, topic, body, .. } = delivery;
-        let said = || self.topics.get(workload).into_iter().flatten();
-        let subscribes = |topic: &Topic| said().any(|(_, topics)| topics.subscribes_to(topic));
+        let history = || self.topics.get(workload).into_iter().flatten();
+        let subscribes = |topic: &Topic| history().any(|(_, topics)| topics.subscribes_to(topic));
         if !topic.parse().is_ok_and(|topic| subscribes(&topic)) {
-            return Err(format!("{workload} gets a message to {topic}, to which it never subscribed"));
+            return Err(format!("{workload} received a message on {topic}, to which it never subscribed"));
         }
-        let is_whole = |sent: &Sent| sent.publication.topic == *topic;
-        if cluster.liars.is_empty() && !cluster.mail.of_body(body).is_some_and(is_whole) {
-            return Err(format!("{workload} gets a message to {topic} that nobody published"));
+        let has_same_topic = |sent: &PublishedMessage| sent.publication.topic == *topic;
+        if cluster.malicious_hosts.is_empty()
+            && !cluster.message_log.find_by_body(body).is_some_and(has_same_topic)
+        {
+            return Err(format!("{workload} received a message on {topic} that was never published"));
         }
         Ok(())
     }
 
-    /// A host that lies may say that it took what it was asked to take.
-    fn on_letter(&mut self, letter: &[u8]) {
-        let messages = match Letter::decode(letter) {
+    /// Records the messages offered to a malicious host, which may falsely acknowledge custody.
+    fn record_offer_to_malicious(&mut self, bytes: &[u8]) {
+        let messages = match Letter::decode(bytes) {
             Ok(Letter::Custody(CustodyMessage::Transfer(transfer))) => {
                 vec![MessageId(Hash::of(&transfer.bundle))]
             }
@@ -67,16 +69,19 @@ impl Messages {
             }
             _ => return,
         };
-        self.offered_to_liars.extend(messages.into_iter().map(key_of));
+        self.offered_to_malicious.extend(messages.into_iter().map(message_key));
     }
 
-    /// Whether a message was on a disk that is lost, or waits for the next pass of a satellite.
-    fn is_excused(&self, cluster: &Cluster, key: &[u8]) -> bool {
+    /// Returns whether a message is exempt from the delivery check, for example because it was on a lost disk
+    /// or is waiting for a satellite's next pass.
+    fn is_exempt(&self, cluster: &Cluster, key: &[u8]) -> bool {
         let is_gone = |host: &usize| {
-            self.forgetful.contains(host) || cluster.is_controlled(*host) || !cluster.hosts[*host].is_up()
+            self.hosts_with_data_loss.contains(host)
+                || cluster.is_controlled(*host)
+                || !cluster.hosts[*host].is_up()
         };
         let waits = |host: &usize| cluster.is_satellite(*host) && cluster.hosts[*host].disk.has_entry(key);
-        self.offered_to_liars.contains(key)
+        self.offered_to_malicious.contains(key)
             || self
                 .custodians
                 .get(key)
@@ -84,12 +89,12 @@ impl Messages {
     }
 }
 
-/// How the keys of a message begin.
-const KEY: &[u8] = b"message/";
-const KEY_BYTES: usize = KEY.len() + 64;
+/// Prefix of the disk keys of messages.
+const KEY_PREFIX: &[u8] = b"message/";
+const KEY_BYTES: usize = KEY_PREFIX.len() + 64;
 
-fn key_of(message: MessageId) -> Vec<u8> {
-    [KEY, message.to_string().as_bytes()].concat()
+fn message_key(message: MessageId) -> Vec<u8> {
+    [KEY_PREFIX, message.to_string().as_bytes()].concat()
 }
 
 impl Checker for Messages {
@@ -112,22 +117,22 @@ impl Checker for Messages {
                 let options = WorkloadOptions::decode(record.body()).unwrap_or_default();
                 let topics = options.topics.filter(|_| !is_deleted).unwrap_or_default();
                 if let Ok(workload) = record.id().key.parse() {
-                    let said = self.topics.entry(workload).or_default();
-                    if !said.is_empty() || !topics.is_empty() {
-                        said.push((Mono(0) + cluster.time(), topics));
+                    let history = self.topics.entry(workload).or_default();
+                    if !history.is_empty() || !topics.is_empty() {
+                        history.push((Mono(0) + cluster.time(), topics));
                     }
                 }
             }
             Observed::Output(Output::Letter { to, bytes })
-                if !cluster.liars.is_empty()
+                if !cluster.malicious_hosts.is_empty()
                     && cluster.host_of(to).is_some_and(|to| cluster.is_controlled(to)) =>
             {
-                self.on_letter(bytes);
+                self.record_offer_to_malicious(bytes);
             }
             Observed::Output(Output::Persist { writes, .. }) => {
                 for write in writes {
                     if let Write::PutEntry { key, .. } = write
-                        && key.starts_with(KEY)
+                        && key.starts_with(KEY_PREFIX)
                         && let Some(key) = key.get(..KEY_BYTES)
                     {
                         self.custodians.entry(key.to_vec()).or_default().insert(host);
@@ -137,7 +142,7 @@ impl Checker for Messages {
             Observed::Started => {
                 let host_of = &cluster.hosts[host];
                 if host_of.disk.is_rolled_back() || (host_of.disk.is_blank() && host_of.life > 1) {
-                    self.forgetful.insert(host);
+                    self.hosts_with_data_loss.insert(host);
                 }
             }
             _ => {}
@@ -153,7 +158,7 @@ impl Checker for Messages {
     ) -> Result<(), String> {
         match output {
             MessageOutput::Deliver(delivery) if !cluster.is_controlled(host) => {
-                self.may_have(cluster, delivery)
+                self.check_delivery(cluster, delivery)
             }
             _ => Ok(()),
         }
@@ -161,19 +166,19 @@ impl Checker for Messages {
 
     fn at_end(&mut self, cluster: &Cluster) -> Result<(), String> {
         let now = Mono(0) + cluster.time();
-        // What runs in orbit alone gets its messages at its next pass.
+        // A workload that runs only on satellites receives its messages at the next pass.
         let runs = |workload: &&WorkloadName| {
-            cluster.running(workload.as_str()).iter().any(|host| !cluster.is_satellite(*host))
+            cluster.hosts_running(workload.as_str()).iter().any(|host| !cluster.is_satellite(*host))
         };
         let running: Vec<&WorkloadName> = self.topics.keys().filter(runs).collect();
-        for (message, Sent { at, publication, host }) in cluster.mail.acknowledged() {
-            if *at + publication.lifetime <= now || self.is_excused(cluster, &key_of(message)) {
+        for (message, PublishedMessage { at, publication, host }) in cluster.message_log.acknowledged() {
+            if *at + publication.lifetime <= now || self.is_exempt(cluster, &message_key(message)) {
                 continue;
             }
             let Ok(topic) = publication.topic.parse::<Topic>() else { continue };
-            let owed = running.iter().filter(|workload| self.subscribed(workload, &topic, *at));
+            let subscribers = running.iter().filter(|workload| self.was_subscribed_at(workload, &topic, *at));
             if let Some(workload) =
-                owed.into_iter().find(|workload| !cluster.mail.is_taken(message, workload))
+                subscribers.into_iter().find(|workload| !cluster.message_log.is_delivered(message, workload))
             {
                 let (host, ms) = (&cluster.hosts[*host].name, at.since(Mono(0)).as_millis());
                 return Err(format!(
@@ -185,13 +190,18 @@ impl Checker for Messages {
     }
 }
 
-/// Nothing waits that could go: nodes and links are well, and somebody runs what it is for.
+/// Checks that no deliverable message is still queued: no running ground host has messages for a workload
+/// that is running.
 pub fn messages_arrived(cluster: &Cluster) -> Result<(), String> {
     for (_, host) in cluster.up() {
         for queue in host.up().map(|node| node.message_queues()).unwrap_or_default() {
-            let workload = queue.workload.filter(|workload| !cluster.running(workload.as_str()).is_empty());
+            let workload =
+                queue.workload.filter(|workload| !cluster.hosts_running(workload.as_str()).is_empty());
             if let Some(workload) = workload.filter(|_| !host.is_scheduled()) {
-                return Err(format!("{} messages for {workload} wait at {}", queue.messages, host.name));
+                return Err(format!(
+                    "{} messages for {workload} are still queued on {}",
+                    queue.messages, host.name
+                ));
             }
         }
     }

@@ -1,46 +1,42 @@
-//! What must hold, seen from outside the nodes: a node cannot certify itself.
+//! Invariants, checked from outside the nodes so that no node vouches for itself.
 //!
-//! A [`Checker`] watches a run and says what was broken at any moment; what must hold
-//! once all is well is in the functions of [`settled`], [`liveness`] and [`known`]. Each checker is
-//! a file here.
+//! A [`Checker`] observes a run and reports violations as they occur. The conditions that must hold after
+//! convergence are in [`settled`], [`liveness`] and [`known()`]. Each checker has its own file.
 //!
-//! | checker | watches |
+//! | checker | observes: invariant |
 //! |---|---|
-//! | [`Placement`] | starts: claim, specification, labels, capacity, trust |
-//! | [`Records`] | disks: nothing forged, rolled back, undeleted, from the future |
-//! | [`PromisesKept`] | answers: what was acknowledged is durable, and outlives a crash |
-//! | [`AuthorRemembers`] | others' disks and the wire: nothing that its author could forget |
-//! | [`Offers`] | placers: nobody offers away what it knows to be held |
-//! | [`Allotments`] | leaders: nobody takes for its zone what another zone holds |
-//! | [`OneAtATime`] | executors: no slot of exclusive work runs on two hosts at once |
-//! | [`Keepers`] | voters' disks: the data of exclusive work never gets older |
+//! | [`Placement`] | starts: claim, specification, labels, capacity and trust permit them |
+//! | [`Records`] | disks: no record is forged, rolled back, undeleted or dated in the future |
+//! | [`PromisesKept`] | responses: acknowledged data is durable and survives a crash |
+//! | [`AuthorRemembers`] | peers' disks and the wire: a record spreads only once durable at its author |
+//! | [`Offers`] | placers: no slot that is known to be held is offered |
+//! | [`Allotments`] | leaders: no zone takes a slot that another zone holds |
+//! | [`OneAtATime`] | executors: no slot of exclusive work runs on two hosts at the same time |
+//! | [`Keepers`] | voters' disks: the data of exclusive work never reverts to an older version |
 //! | `Handover` | voters' disks: a new voter has every acknowledged key and object |
-//! | [`Jobs`] | stewards: what was said of a lot once holds, and what was accepted ends |
-//! | [`Messages`] | instances and disks: what is published and acknowledged arrives, where it may |
-//! | [`Rollouts`] | starts: what is new goes to a few slots at a time, and to none once it failed |
-//! | [`WorkKept`] | holders: nobody gives a slot up but for a reason that holds |
-//! | [`Deaths`] | verdicts: nobody is buried on one word, or by a node that lost its sight |
+//! | [`Jobs`] | job coordinators: a batch's outcome is final, and accepted jobs finish |
+//! | [`Messages`] | instances and disks: acknowledged messages arrive, and only at subscribers |
+//! | [`Rollouts`] | starts: a revision reaches a few slots at a time, and none after it fails |
+//! | [`WorkKept`] | holders: a slot is released only for a valid reason |
+//! | [`Deaths`] | verdicts: no node is declared down on one verdict, or by an isolated node |
 //! | `Surplus` | runs with paths: no duplicates while the link graph is connected |
-//! | [`Twins`] | two processes with one key: the younger ends |
-//! | [`Dark`] | verdicts on satellites: nobody is missed who was in no reach |
-//! | [`Reconciled`] | reconciliations: what either side knew before, both know after |
-//! | [`Churn`] | moves, tables and bytes |
-//! | [`Liveness`] | the end: every slot has its one holder, all views are equal |
-//! | [`Readable`] | datagrams: others can read them |
+//! | [`Twins`] | two processes with one key: the newer one exits |
+//! | [`Dark`] | verdicts on satellites: none is declared overdue while out of contact |
+//! | [`Reconciled`] | reconciliations: both sides end with the records that either had before |
+//! | [`Churn`] | slot moves, table sizes and traffic: all stay within limits |
+//! | [`Liveness`] | the end of a run: every slot has one holder, and all views are equal |
+//! | [`Readable`] | datagrams: all can be decoded |
 
-mod allotments;
+mod author_remembers;
 mod churn;
 mod copies;
 mod dark;
 mod deaths;
+mod duplicate_identity;
 mod exclusive;
 mod jobs;
-mod keepers;
 mod knowledge;
-mod known;
-mod liars;
 pub mod liveness;
-mod memory;
 mod messages;
 mod offers;
 mod placement;
@@ -52,24 +48,24 @@ mod records;
 mod rollouts;
 pub mod settled;
 mod stores;
+mod submissions;
 mod surplus;
-mod twins;
+mod voter_data;
+mod work_kept;
 mod yielding;
+mod zone_assignments;
 
-pub use crate::cluster::calm::Calm;
 pub use crate::cluster::observe::{Checker, Observed, Violation};
-pub use allotments::Allotments;
+pub use crate::cluster::stability::Calm;
+pub use author_remembers::AuthorRemembers;
 pub use churn::Churn;
-pub(crate) use copies::{Handover, has_all_copies};
+pub(crate) use copies::{Handover, check_all_copies};
 pub use dark::Dark;
 pub use deaths::Deaths;
+pub use duplicate_identity::Twins;
 pub use exclusive::OneAtATime;
 pub use jobs::{Jobs, told as jobs_told};
-pub use keepers::Keepers;
-pub use known::{known, refused};
-pub use liars::WorkKept;
 pub use liveness::{Liveness, whole};
-pub use memory::AuthorRemembers;
 pub use messages::{Messages, messages_arrived};
 pub use offers::Offers;
 pub use placement::Placement;
@@ -80,10 +76,13 @@ pub use records::Records;
 pub use rollouts::Rollouts;
 pub use settled::{converged, gone, healthy, members_agree, placed};
 pub use stores::Stores;
+pub use submissions::{known, refused};
 pub(crate) use surplus::Surplus;
-pub use twins::Twins;
+pub use voter_data::Keepers;
+pub use work_kept::WorkKept;
+pub use zone_assignments::Allotments;
 
-/// Those that watch every run.
+/// Returns the checkers that observe every run.
 pub fn always() -> Vec<Box<dyn Checker>> {
     vec![
         Box::<Placement>::default(),
@@ -109,8 +108,7 @@ pub fn always() -> Vec<Box<dyn Checker>> {
     ]
 }
 
-/// Those that watch a run which ends healed and settled: [`always`], and what must hold
-/// in the end.
+/// Returns the checkers for a run that ends healed and converged: [`always`], plus [`Liveness`].
 pub fn with_an_end() -> Vec<Box<dyn Checker>> {
     let mut checkers = always();
     checkers.push(Box::new(Liveness));

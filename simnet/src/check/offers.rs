@@ -1,12 +1,11 @@
-//! Nobody offers away what it knows to be held.
+//! Checks that a placer does not offer a slot that its records show as held.
 //!
-//! A placer acts on timers: by the time one fires the slot may have a holder again, and
-//! then the timer is a no-op. Judged by claims that the placer has heard and that are
-//! on its disk, of holders that it sees alive; who drains holds nothing, and a slot that
-//! should be elsewhere is offered on purpose.
+//! A placer acts on timers. If the slot has a holder again when a timer fires, the timer must do nothing. The
+//! check uses the claims on the placer's disk whose holders it sees as alive. A draining claim does not hold
+//! a slot, and a slot that should yield is offered on purpose.
 
-use super::knowledge::Known;
-use super::yielding::View;
+use super::knowledge::RecordSet;
+use super::yielding::HostView;
 use super::{Checker, Observed};
 use crate::cluster::Cluster;
 use orbweave_core::claim::Claim;
@@ -14,12 +13,12 @@ use orbweave_core::{Event, EventKind, Output};
 use orbweave_model::NodeId;
 use orbweave_scheduler::rivals::Phase;
 
-/// See the [module](self).
+/// Checks that no placer offers a slot that is known to be held. See the [module](self).
 #[derive(Debug, Default)]
 pub struct Offers {
-    /// Offers that are judged once the node has put all out, and what made it offer is
-    /// on its way to the disk.
-    waiting: Vec<Event>,
+    /// Offers to check once the node has emitted all its outputs, so that the records that caused them are at
+    /// least pending on its disk.
+    pending_offers: Vec<Event>,
 }
 
 impl Checker for Offers {
@@ -36,35 +35,38 @@ impl Checker for Offers {
             Observed::Output(Output::Notify(event))
                 if event.kind == EventKind::OfferSent && !cluster.is_controlled(host) =>
             {
-                self.waiting.push(Event::clone(event));
+                self.pending_offers.push(Event::clone(event));
                 Ok(())
             }
-            Observed::Settled => self.waiting.drain(..).try_for_each(|offer| judge(cluster, host, &offer)),
+            Observed::Settled => {
+                self.pending_offers.drain(..).try_for_each(|offer| check_offer(cluster, host, &offer))
+            }
             _ => Ok(()),
         }
     }
 }
 
-fn judge(cluster: &Cluster, host: usize, offer: &Event) -> Result<(), String> {
+fn check_offer(cluster: &Cluster, host: usize, offer: &Event) -> Result<(), String> {
     let (Some(workload), Some(slot)) = (&offer.workload, offer.slot) else { return Ok(()) };
     let Some(node) = cluster.hosts[host].node.as_ref() else { return Ok(()) };
-    let holders = |known| -> Vec<NodeId> {
-        let Some(authority) = cluster.authority_at(host, known) else { return Vec::new() };
-        let Some(spec) = cluster.desired_at(host, known, workload.as_str(), &authority) else {
+    let holders = |record_set| -> Vec<NodeId> {
+        let Some(authority) = cluster.authority_at(host, record_set) else { return Vec::new() };
+        let Some(spec) = cluster.effective_spec_at(host, record_set, workload.as_str(), &authority) else {
             return Vec::new();
         };
-        let view = View { cluster, host, known, authority: &authority };
-        let rivals = cluster.rivals_at(host, known, workload.as_str());
+        let view = HostView { cluster, host, record_set, authority: &authority };
+        let claims = cluster.peer_claims_at(host, record_set, workload.as_str());
         let holds = |(holder, claim): &(NodeId, Claim)| {
             claim.at(slot).is_some_and(|range| range.phase != Phase::Draining)
                 && node.sees_alive(*holder)
-                && !view.yields(workload.as_str(), slot, *holder, &spec)
+                && !view.should_yield(workload.as_str(), slot, *holder, &spec)
         };
-        rivals.iter().filter(|rival| holds(rival)).map(|(holder, _)| *holder).collect()
+        claims.iter().filter(|peer_claim| holds(peer_claim)).map(|(holder, _)| *holder).collect()
     };
-    // What has just come may not count for it yet, and what it has just lost no longer.
-    let heard = holders(Known::Heard);
-    match holders(Known::Durable).into_iter().find(|holder| heard.contains(holder)) {
+    // A pending write may add a claim that is not yet in effect, or remove one, so require the claim in both
+    // sets.
+    let latest_holders = holders(RecordSet::WithPending);
+    match holders(RecordSet::Durable).into_iter().find(|holder| latest_holders.contains(holder)) {
         None => Ok(()),
         Some(holder) => Err(format!("{}, which it knows to be held by {}", offer.text, node.name(holder))),
     }

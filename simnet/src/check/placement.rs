@@ -1,19 +1,19 @@
-//! Nothing is started but what may run there, judged by what the host knew at that
-//! moment and by what its executor runs:
+//! Checks that a host starts only replicas that may run on it, based on its records at that time and on its
+//! running instances:
 //!
 //! - its claim on the slot is durable;
-//! - an operator asks for that slot, and for that very release;
-//! - the labels of the host satisfy what is required;
-//! - the publisher is entrusted and not revoked;
-//! - all that runs fits into what the host has. An instance that takes the place of
-//!   another of its slot is not counted twice; and one of which a new revision needs more
-//!   counts as what it was when its host took it on;
-//! - it is taken on by no host that is cordoned, that holds what is kept apart from it, or
-//!   that holds as many replicas as one node may.
+//! - an operator has requested that slot and that exact release;
+//! - the host has the required labels;
+//! - the publisher is authorized and not revoked;
+//! - all running instances fit within the host's capacity. An instance that replaces another in the same slot
+//!   is not counted twice. If a new revision needs more resources, the slot counts with the resources it
+//!   needed when the host accepted it;
+//! - a host accepts no slot if it is cordoned, holds a workload that must be kept apart, or already holds the
+//!   maximum number of replicas per node.
 
-use super::knowledge::Known;
+use super::knowledge::RecordSet;
 use super::rollouts;
-use super::yielding::View;
+use super::yielding::HostView;
 use super::{Checker, Observed};
 use crate::cluster::Cluster;
 use orbweave_core::claim::Claim;
@@ -27,18 +27,18 @@ use orbweave_state::record::RecordKind;
 use orbweave_trust::{Release, RollbackGuard};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// See the [module](self).
+/// Checks that a host starts only replicas that may run on it. See the [module](self).
 #[derive(Debug, Default)]
 pub struct Placement {
-    /// Starts that are judged once the node has put all out.
-    waiting: Vec<Start>,
-    /// Workloads of which a host takes on more, and how many slots of them it holds besides: judged
-    /// then too.
-    taken_on: Vec<(String, u32)>,
-    /// What each instance takes that an executor runs.
+    /// Starts to check once the node has emitted all its outputs.
+    pending_starts: Vec<Start>,
+    /// Workloads in which the host is claiming new slots, each with the number of slots it already holds.
+    /// Checked together with `pending_starts`.
+    pending_claims: Vec<(String, u32)>,
+    /// The resources that each running instance uses.
     needs: BTreeMap<(usize, InstanceId), Resources>,
-    /// What each slot took when its host took it on. One that grows is not taken from its host
-    /// for it, and starts there again. By the id of the host: a clone has what its original took on.
+    /// The resources that each slot needed when its host accepted it. A slot whose needs grow is not evicted,
+    /// and restarts on the same host. Keyed by node id, so that a clone shares its original's entries.
     admitted: BTreeMap<(NodeId, String, u32), Resources>,
 }
 
@@ -49,26 +49,28 @@ impl Checker for Placement {
 
     fn observe(&mut self, cluster: &Cluster, host: usize, event: &Observed<'_>) -> Result<(), String> {
         match event {
-            Observed::Output(Output::Start(start)) => self.waiting.push(Start::clone(start)),
+            Observed::Output(Output::Start(start)) => self.pending_starts.push(Start::clone(start)),
             Observed::Output(Output::Stop { instance }) => drop(self.needs.remove(&(host, *instance))),
             Observed::Output(Output::Persist { writes, .. }) => {
-                self.note_claims(cluster, host, writes);
+                self.record_claims(cluster, host, writes);
                 if !cluster.is_controlled(host) {
-                    self.taken_on.extend(taken_on(cluster, host, writes));
+                    self.pending_claims.extend(newly_claimed_workloads(cluster, host, writes));
                 }
             }
             Observed::Killed => self.needs.retain(|(i, _), _| *i != host),
-            Observed::Settled if !(self.waiting.is_empty() && self.taken_on.is_empty()) => {
-                for (name, holds) in std::mem::take(&mut self.taken_on) {
-                    let refusal = |known| refusal(cluster, host, known, &name, holds);
-                    if let (Some(why), Some(_)) = (refusal(Known::Heard), refusal(Known::Durable)) {
-                        return Err(format!("it takes a slot of {name} on, and {why}"));
+            Observed::Settled if !(self.pending_starts.is_empty() && self.pending_claims.is_empty()) => {
+                for (name, held_count) in std::mem::take(&mut self.pending_claims) {
+                    let refusal = |record_set| rejection_reason(cluster, host, record_set, &name, held_count);
+                    if let (Some(why), Some(_)) =
+                        (refusal(RecordSet::WithPending), refusal(RecordSet::Durable))
+                    {
+                        return Err(format!("the host claimed a slot of {name}, but {why}"));
                     }
                 }
-                for start in std::mem::take(&mut self.waiting) {
+                for start in std::mem::take(&mut self.pending_starts) {
                     if !cluster.is_controlled(host) {
-                        self.judge(cluster, host, &start).map_err(|why| {
-                            format!("{}/{} was started, and {why}", start.workload, start.slot)
+                        self.check_start(cluster, host, &start).map_err(|why| {
+                            format!("{}/{} was started, but {why}", start.workload, start.slot)
                         })?;
                     }
                 }
@@ -80,27 +82,30 @@ impl Checker for Placement {
 }
 
 impl Placement {
-    fn note_claims(&mut self, cluster: &Cluster, host: usize, writes: &[Write]) {
+    fn record_claims(&mut self, cluster: &Cluster, host: usize, writes: &[Write]) {
         for write in writes {
             if let Write::PutRecord { value, .. } = write
                 && let Some(record) = cluster.read(value)
                 && record.id().kind == RecordKind::CLAIM
-                && cluster.says(host, &record)
+                && cluster.is_author(host, &record)
                 && let Ok(claim) = Claim::decode(record.body())
             {
                 let id = cluster.hosts[host].id;
                 let key = (id, record.id().key.clone());
-                // What a backup holds, or another with its key, may come back as it was taken on then.
+                // A restored backup or a duplicate identity may bring a slot back with its original
+                // resources.
                 let is_kept = cluster.hosts[host].backup.is_some()
                     || cluster.hosts[host].disk.is_rolled_back()
-                    || cluster.has_twin(host);
-                self.admitted.retain(|(of, workload, slot), _| {
-                    is_kept || (*of, workload.as_str()) != (id, key.1.as_str()) || claim.at(*slot).is_some()
+                    || cluster.has_running_duplicate(host);
+                self.admitted.retain(|(holder, workload, slot), _| {
+                    is_kept
+                        || (*holder, workload.as_str()) != (id, key.1.as_str())
+                        || claim.at(*slot).is_some()
                 });
                 let slots = claim.ranges.iter().flat_map(|range| range.slots.start..range.slots.end);
                 for slot in slots.map(|slot| (id, key.1.clone(), slot)) {
                     if !self.admitted.contains_key(&slot)
-                        && let Some(need) = least_asked(cluster, host, &key.1)
+                        && let Some(need) = min_requested_resources(cluster, host, &key.1)
                     {
                         self.admitted.insert(slot, need);
                     }
@@ -109,49 +114,58 @@ impl Placement {
         }
     }
 
-    fn judge(&mut self, cluster: &Cluster, host: usize, start: &Start) -> Result<(), String> {
+    fn check_start(&mut self, cluster: &Cluster, host: usize, start: &Start) -> Result<(), String> {
         let (name, slot) = (start.workload.as_str(), start.slot);
         if cluster.durable_claim(host, name).is_none_or(|claim| claim.at(slot).is_none()) {
-            return Err("no claim of this host on it is durable".into());
+            return Err("the host has no durable claim on the slot".into());
         }
-        let wanted = self.wanted(cluster, host, start, Known::Heard);
-        let spec = wanted.or_else(|why| self.wanted(cluster, host, start, Known::Durable).or(Err(why)))?;
-        let need = need_of(&spec, start);
+        let wanted = self.spec_permitting_start(cluster, host, start, RecordSet::WithPending);
+        let spec = wanted.or_else(|why| {
+            self.spec_permitting_start(cluster, host, start, RecordSet::Durable).or(Err(why))
+        })?;
+        let need = instance_resources(&spec, start);
         let admitted = self.admitted.entry((cluster.hosts[host].id, name.to_owned(), slot)).or_insert(need);
-        self.needs.insert((host, start.instance), least(&need, admitted));
-        self.fits(cluster, host, &start.workload, slot, start.instance)
+        self.needs.insert((host, start.instance), min_resources(&need, admitted));
+        self.check_capacity(cluster, host, &start.workload, slot, start.instance)
     }
 
-    /// What is asked for, if it is this release and one that may run here.
-    fn wanted(
+    /// Returns the workload's specification, if it requests this slot and release, and the release may run on
+    /// this host.
+    fn spec_permitting_start(
         &self,
         cluster: &Cluster,
         host: usize,
         start: &Start,
-        known: Known,
+        record_set: RecordSet,
     ) -> Result<WorkloadSpec, String> {
         let (name, slot) = (start.workload.as_str(), start.slot);
-        let authority = cluster.authority_at(host, known).ok_or("the genesis document cannot be read")?;
-        let spec = cluster.desired_at(host, known, name, &authority).ok_or("no operator asked for it")?;
+        let authority = cluster.authority_at(host, record_set).ok_or("cannot read the genesis document")?;
+        let spec = cluster
+            .effective_spec_at(host, record_set, name, &authority)
+            .ok_or("no operator requested the workload")?;
         if spec.deleted || slot >= spec.replicas {
-            return Err(format!("what holds is {} replicas, deleted: {}", spec.replicas, spec.deleted));
+            return Err(format!(
+                "the specification lacks the slot: what holds is {} replicas, deleted: {}",
+                spec.replicas, spec.deleted
+            ));
         }
         let previous = spec.rollout.as_ref().and_then(|rollout| rollout.previous.as_ref());
         let releases = [Some(&spec.release), previous.map(|previous| &previous.release)];
         if !releases.into_iter().flatten().any(|release| start.release.bytes() == release) {
-            return Err("another release is asked for".into());
+            return Err("the specification requests a different release".into());
         }
         if let Some(unmet) = spec.requires.first_unmet(&cluster.hosts[host].options.labels) {
             return Err(format!("the labels of this host do not satisfy `{unmet}`"));
         }
-        let (now, bytes) = (cluster.corrected(host), start.release.bytes());
-        Release::verify_for_resume(bytes, &authority, &RollbackGuard::new(), now, &*cluster.check)
+        let (now, bytes) = (cluster.corrected_wall_time(host), start.release.bytes());
+        Release::verify_for_resume(bytes, &authority, &RollbackGuard::new(), now, &*cluster.signature_cache)
             .map_err(|why| why.to_string())?;
         Ok(spec)
     }
 
-    /// Whether all slots that run on a host fit, if this instance is the first of its own.
-    fn fits(
+    /// Checks that all running slots fit within the host's capacity, unless `instance` replaces another
+    /// instance in its slot.
+    fn check_capacity(
         &self,
         cluster: &Cluster,
         host: usize,
@@ -159,50 +173,51 @@ impl Placement {
         slot: u32,
         instance: InstanceId,
     ) -> Result<(), String> {
-        let Host { capacity, running } = Host::of(cluster, host);
+        let HostLoad { capacity, running } = HostLoad::new(cluster, host);
         let same = |(id, other, n): &(InstanceId, &WorkloadName, u32)| {
             *id != instance && *other == workload && *n == slot
         };
         if running.iter().any(same) {
             return Ok(());
         }
-        let (mut seen, mut taken) = (BTreeSet::new(), Resources::default());
+        let (mut seen, mut used) = (BTreeSet::new(), Resources::default());
         for (id, workload, slot) in running.iter().rev() {
             if seen.insert((*workload, *slot))
                 && let Some(need) = self.needs.get(&(host, *id))
             {
-                taken = taken.plus(need);
+                used = used.plus(need);
             }
         }
-        if capacity.fits(&taken) { Ok(()) } else { Err(format!("{taken:?} do not fit into {capacity:?}")) }
+        if capacity.fits(&used) { Ok(()) } else { Err(format!("{used:?} do not fit into {capacity:?}")) }
     }
 }
 
-/// What an instance takes: by the revision that it was started from. Where two revisions
-/// differ in that alone it may be either, and the lesser counts.
-fn need_of(spec: &WorkloadSpec, start: &Start) -> Resources {
+/// Returns the resources that an instance needs, according to the revision it was started from. If the two
+/// revisions differ only in resources, it could be either, and the smaller values apply.
+fn instance_resources(spec: &WorkloadSpec, start: &Start) -> Resources {
     let previous = spec.rollout.as_ref().and_then(|rollout| rollout.previous.as_ref());
-    let need = match (previous, rollouts::is_new(spec, start)) {
+    let need = match (previous, rollouts::is_new_revision(spec, start)) {
         (Some(previous), Some(false)) => previous.need,
-        (Some(previous), None) => least(&spec.need, &previous.need),
+        (Some(previous), None) => min_resources(&spec.need, &previous.need),
         _ => spec.need,
     };
     Resources { instances: need.instances.max(1), ..need }
 }
 
-/// The least that a replica takes by any revision that a host may go by when it takes one on:
-/// until that starts, another may be asked for.
-fn least_asked(cluster: &Cluster, host: usize, name: &str) -> Option<Resources> {
-    let authority = cluster.authority_at(host, Known::Heard)?;
-    let specs = [Known::Heard, Known::Durable].map(|known| cluster.desired_at(host, known, name, &authority));
+/// Returns the minimum resources of a replica across all revisions that a host may have used when accepting
+/// it. The requested revision can change before the replica starts.
+fn min_requested_resources(cluster: &Cluster, host: usize, name: &str) -> Option<Resources> {
+    let authority = cluster.authority_at(host, RecordSet::WithPending)?;
+    let specs = [RecordSet::WithPending, RecordSet::Durable]
+        .map(|record_set| cluster.effective_spec_at(host, record_set, name, &authority));
     let needs = specs.iter().flatten().flat_map(|spec| {
         let previous = spec.rollout.as_ref().and_then(|rollout| rollout.previous.as_ref());
         [Some(spec.need), previous.map(|previous| previous.need)].into_iter().flatten()
     });
-    needs.reduce(|one, other| least(&one, &other))
+    needs.reduce(|one, other| min_resources(&one, &other))
 }
 
-fn least(one: &Resources, other: &Resources) -> Resources {
+fn min_resources(one: &Resources, other: &Resources) -> Resources {
     Resources {
         cpu_milli: one.cpu_milli.min(other.cpu_milli),
         memory_bytes: one.memory_bytes.min(other.memory_bytes),
@@ -212,16 +227,16 @@ fn least(one: &Resources, other: &Resources) -> Resources {
     }
 }
 
-/// The workloads of which a host claims slots that it did not claim before, and how many others of
-/// them it holds: what it gives up with the same word is none of these.
-fn taken_on(cluster: &Cluster, host: usize, writes: &[Write]) -> Vec<(String, u32)> {
-    let mut taken_on = Vec::new();
+/// Returns the workloads in which `writes` claim new slots, each with the number of slots that the host
+/// already holds. Slots released by the same record are not counted.
+fn newly_claimed_workloads(cluster: &Cluster, host: usize, writes: &[Write]) -> Vec<(String, u32)> {
+    let mut claimed = Vec::new();
     let mut last: BTreeMap<String, Claim> = BTreeMap::new();
     for write in writes {
         if let Write::PutRecord { value, .. } = write
             && let Some(record) = cluster.read(value)
             && record.id().kind == RecordKind::CLAIM
-            && cluster.says(host, &record)
+            && cluster.is_author(host, &record)
             && let Ok(claim) = Claim::decode(record.body())
         {
             let name = record.id().key.clone();
@@ -231,39 +246,45 @@ fn taken_on(cluster: &Cluster, host: usize, writes: &[Write]) -> Vec<(String, u3
             if slots.any(|slot| before.at(slot).is_none()) {
                 let held = before.ranges.iter().filter(|range| range.phase != Phase::Draining);
                 let held = held.flat_map(|range| range.slots.start..range.slots.end);
-                taken_on.push((name, held.filter(|slot| claim.at(*slot).is_some()).count() as u32));
+                claimed.push((name, held.filter(|slot| claim.at(*slot).is_some()).count() as u32));
             }
         }
     }
-    taken_on
+    claimed
 }
 
-/// Why a host may take nothing more of a workload: it is cordoned, it holds a workload that
-/// is kept apart from that one, or as many replicas as one node may.
-fn refusal(cluster: &Cluster, host: usize, known: Known, name: &str, holds: u32) -> Option<String> {
-    let authority = cluster.authority_at(host, known)?;
+/// Returns the reason why a host may not accept another slot of a workload, if any: it is cordoned, holds a
+/// workload that must be kept apart, or holds the maximum number of replicas per node.
+fn rejection_reason(
+    cluster: &Cluster,
+    host: usize,
+    record_set: RecordSet,
+    name: &str,
+    held_count: u32,
+) -> Option<String> {
+    let authority = cluster.authority_at(host, record_set)?;
     let me = cluster.hosts[host].id;
-    if cluster.service_at(host, known, me, &authority) != Service::Open {
+    if cluster.cordon_state_at(host, record_set, me, &authority) != Service::Open {
         return Some("it is cordoned".into());
     }
-    let spec = cluster.desired_at(host, known, name, &authority)?;
-    let view = View { cluster, host, known, authority: &authority };
-    if let Some(other) = view.conflict(name, me, &spec) {
-        return Some(format!("it holds {other}, which is kept apart from it"));
+    let spec = cluster.effective_spec_at(host, record_set, name, &authority)?;
+    let view = HostView { cluster, host, record_set, authority: &authority };
+    if let Some(other) = view.conflicting_workload(name, me, &spec) {
+        return Some(format!("it holds {other}, which must be kept apart from that workload"));
     }
     let on_a_node = spec.policy().spread.iter().filter(|spread| spread.over == OVER_NODES);
-    let most = on_a_node.filter_map(|spread| spread.at_most).min()?;
-    (holds >= most).then(|| format!("it holds {holds} of them, where {most} are allowed"))
+    let max = on_a_node.filter_map(|spread| spread.at_most).min()?;
+    (held_count >= max).then(|| format!("it already holds {held_count} replicas, and the limit is {max}"))
 }
 
-/// What a host has, and the slots that its executor runs.
-struct Host<'a> {
+/// A host's capacity and the slots that its executor runs.
+struct HostLoad<'a> {
     capacity: Resources,
     running: Vec<(InstanceId, &'a WorkloadName, u32)>,
 }
 
-impl<'a> Host<'a> {
-    fn of(cluster: &'a Cluster, host: usize) -> Self {
+impl<'a> HostLoad<'a> {
+    fn new(cluster: &'a Cluster, host: usize) -> Self {
         let host = &cluster.hosts[host];
         let running = host.instances.iter().map(|(id, i)| (*id, &i.workload, i.slot)).collect();
         Self { capacity: host.options.capacity, running }

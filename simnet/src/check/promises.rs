@@ -1,11 +1,11 @@
-//! What was acknowledged is durable: a reply, and a `Fits` that answers an offer. And
-//! what is durable is there again after a crash: the node that starts knows each record
-//! that it ever acknowledged, or a newer one.
+//! Checks that acknowledged data is durable, both for a reply to a submission and for a `Fits` response to an
+//! offer. Also checks that it survives a crash: a restarted node has every record that it ever acknowledged,
+//! or a newer version.
 
-use super::knowledge::Known;
+use super::knowledge::RecordSet;
 use super::{Checker, Observed};
 use crate::cluster::Cluster;
-use crate::cluster::reader::order;
+use crate::cluster::reader::record_precedence;
 use orbweave_core::Output;
 use orbweave_core::message::Message;
 use orbweave_model::{Hash, Hlc, NodeId, wire};
@@ -15,15 +15,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 type Slot = (String, u32);
 
-/// See the [module](self).
+/// Checks that acknowledged data is durable and survives a crash. See the [module](self).
 #[derive(Debug, Default)]
 pub struct PromisesKept {
-    /// The slots of each offer, by placer, candidate and number: a placer that starts anew
-    /// counts from the beginning, and answers to its offers of before may still come.
+    /// The slots of each offer, by placer, candidate and offer id. One id can map to several slots, because a
+    /// restarted placer reuses ids while responses to its earlier offers may still arrive.
     offers: BTreeMap<(NodeId, NodeId, u64), BTreeSet<Slot>>,
-    /// The newest that each host acknowledged, by identity.
+    /// The newest version of each record that each host acknowledged, by encoded record id.
     acknowledged: BTreeMap<usize, BTreeMap<Vec<u8>, (Hlc, Hash)>>,
-    /// Hosts that were started and have not put everything out yet.
+    /// Hosts that have started and have not yet emitted all their initial outputs.
     started: BTreeSet<usize>,
 }
 
@@ -35,13 +35,15 @@ impl Checker for PromisesKept {
     fn observe(&mut self, cluster: &Cluster, host: usize, event: &Observed<'_>) -> Result<(), String> {
         match event {
             Observed::Said { to, message: Ok(message) } if !cluster.is_controlled(host) => {
-                return self.said(cluster, host, *to, message);
+                return self.check_datagram(cluster, host, *to, message);
             }
             Observed::Output(Output::Reply { id, result: Ok(()) }) => {
-                return self.acknowledge(cluster, host, id.0);
+                return self.check_acknowledgement(cluster, host, id.0);
             }
             Observed::Started => drop(self.started.insert(host)),
-            Observed::Settled if self.started.remove(&host) => return self.remembers(cluster, host),
+            Observed::Settled if self.started.remove(&host) => {
+                return self.check_after_restart(cluster, host);
+            }
             _ => {}
         }
         Ok(())
@@ -49,37 +51,45 @@ impl Checker for PromisesKept {
 }
 
 impl PromisesKept {
-    fn acknowledge(&mut self, cluster: &Cluster, host: usize, command: u64) -> Result<(), String> {
+    fn check_acknowledgement(&mut self, cluster: &Cluster, host: usize, command: u64) -> Result<(), String> {
         let submitted = cluster.hosts[host].submission(command);
         let Some(record) = submitted.and_then(|bytes| cluster.read(bytes)) else { return Ok(()) };
         if record.id().kind == RecordKind::JOB {
-            // That is for its stewards to keep.
+            // Jobs are stored by their coordinators instead.
             return Ok(());
         }
         if !cluster.is_durable(host, &record) {
-            return Err(format!("{record:?} was acknowledged and is not durable"));
+            return Err(format!("{record:?} was acknowledged, but is not durable"));
         }
         let newest = self.acknowledged.entry(host).or_default().entry(wire::encode(record.id()));
-        let newest = newest.or_insert_with(|| order(&record));
-        *newest = order(&record).max(*newest);
+        let newest = newest.or_insert_with(|| record_precedence(&record));
+        *newest = record_precedence(&record).max(*newest);
         Ok(())
     }
 
-    fn said(&mut self, cluster: &Cluster, host: usize, to: NodeId, message: &Message) -> Result<(), String> {
+    fn check_datagram(
+        &mut self,
+        cluster: &Cluster,
+        host: usize,
+        to: NodeId,
+        message: &Message,
+    ) -> Result<(), String> {
         match message {
             Message::Offer(offer) => {
                 let slot = (offer.workload.as_str().to_owned(), offer.slot);
                 self.offers.entry((cluster.hosts[host].id, to, offer.id)).or_default().insert(slot);
             }
-            Message::Answer(answer) if answer.verdict == Verdict::Fits => {
-                let lies = cluster.host_of(&to).is_none_or(|placer| cluster.is_controlled(placer));
-                let offer = (to, cluster.hosts[host].id, answer.id);
-                let Some(slots) = self.offers.get(&offer).filter(|_| !lies) else { return Ok(()) };
+            Message::Answer(response) if response.verdict == Verdict::Fits => {
+                let is_malicious = cluster.host_of(&to).is_none_or(|placer| cluster.is_controlled(placer));
+                let offer = (to, cluster.hosts[host].id, response.id);
+                let Some(slots) = self.offers.get(&offer).filter(|_| !is_malicious) else { return Ok(()) };
                 let claims = |(name, slot): &Slot| {
                     cluster.durable_claim(host, name).is_some_and(|claim| claim.at(*slot).is_some())
                 };
                 if !slots.iter().any(claims) {
-                    return Err(format!("it said that it takes {slots:?}, and its claim is not durable"));
+                    return Err(format!(
+                        "the node accepted an offer of {slots:?}, but its claim is not durable"
+                    ));
                 }
             }
             _ => {}
@@ -87,26 +97,33 @@ impl PromisesKept {
         Ok(())
     }
 
-    /// Whether a node that was started knows what it acknowledged in its lives before.
-    fn remembers(&mut self, cluster: &Cluster, host: usize) -> Result<(), String> {
+    /// Checks that a restarted node has the records that it acknowledged in earlier incarnations.
+    fn check_after_restart(&mut self, cluster: &Cluster, host: usize) -> Result<(), String> {
         let Some(all) = self.acknowledged.get_mut(&host) else { return Ok(()) };
         let disk = &cluster.hosts[host].disk;
         if disk.is_blank() || disk.is_rolled_back() {
-            // The disk itself was lost: what only it held is gone, as nobody denies.
+            // The disk itself was lost, so losing records stored only there is expected.
             all.clear();
             return Ok(());
         }
-        let believed: BTreeSet<Hash> =
+        let in_memory: BTreeSet<Hash> =
             cluster.hosts[host].node.iter().flat_map(|node| node.digests()).collect();
-        let authority = cluster.authority_at(host, Known::Heard);
+        let authority = cluster.authority_at(host, RecordSet::WithPending);
         for (key, (hlc, digest)) in all {
             let held = cluster.hosts[host].disk.record(key).and_then(|bytes| cluster.read(bytes));
             let Some(held) = held else {
-                return Err(format!("a record of {} that was acknowledged is gone", hlc.wall.0));
+                return Err(format!(
+                    "an acknowledged record with timestamp {} is missing from the disk",
+                    hlc.wall.0
+                ));
             };
             let revoked = authority.as_ref().is_some_and(|a| a.is_revoked(&held.id().author));
-            if order(&held) < (*hlc, *digest) || !(revoked || believed.contains(&held.digest())) {
-                return Err(format!("{held:?} or a newer one was acknowledged, and it does not know of it"));
+            if record_precedence(&held) < (*hlc, *digest) || !(revoked || in_memory.contains(&held.digest()))
+            {
+                return Err(format!(
+                    "{held:?} or a newer version was acknowledged, but the node does not have it after \
+                     restarting"
+                ));
             }
         }
         Ok(())

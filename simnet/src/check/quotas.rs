@@ -1,7 +1,7 @@
-//! How many replicas of a workload its namespace's quota covers, by what a host knows: the
-//! same question that nodes answer, asked of the records alone, one replica at a time.
+//! Computes how many replicas of a workload its namespace's quota covers. This reimplements the nodes'
+//! calculation from a host's records alone, one replica at a time.
 
-use super::knowledge::Known;
+use super::knowledge::RecordSet;
 use crate::cluster::Cluster;
 use orbweave_core::WorkloadSpec;
 use orbweave_core::quota::Quota;
@@ -10,73 +10,81 @@ use orbweave_state::record::RecordKind;
 use orbweave_trust::{Authority, Roles};
 use std::collections::BTreeSet;
 
-/// One more replica of a workload: since when it is asked for, of which, and what it takes.
-type Asked = (Wall, String, u32, Resources);
+/// One requested replica: the time of the request, the workload, the slot and the resources it needs.
+type RequestedReplica = (Wall, String, u32, Resources);
 
 impl Cluster {
-    /// What an admission key said of a namespace: the highest generation, then reading,
-    /// then author.
-    fn quota_at(&self, i: usize, known: Known, of: &Namespace, authority: &Authority) -> Option<Quota> {
-        let records = self.known_at(i, known, RecordKind::QUOTA, Some(of.as_str())).into_iter();
-        let said = records
+    /// Returns a namespace's quota. Among records by admission keys, the highest generation wins, then the
+    /// highest HLC timestamp, then the highest author.
+    fn quota_at(
+        &self,
+        i: usize,
+        record_set: RecordSet,
+        namespace: &Namespace,
+        authority: &Authority,
+    ) -> Option<Quota> {
+        let records = self.records_at(i, record_set, RecordKind::QUOTA, Some(namespace.as_str())).into_iter();
+        let quotas = records
             .filter_map(|bytes| self.read(bytes))
             .filter(|record| authority.was_entrusted(&record.id().author, Roles::ADMIT))
             .filter_map(|r| Some((Quota::decode(r.body()).ok()?, r.hlc(), r.id().author)));
-        said.max_by_key(|(quota, hlc, author)| (quota.generation, *hlc, *author)).map(|(quota, ..)| quota)
+        quotas.max_by_key(|(quota, hlc, author)| (quota.generation, *hlc, *author)).map(|(quota, ..)| quota)
     }
 
-    /// How many replicas of a workload its quota covers.
-    pub(super) fn covered_at(
+    /// Returns the number of replicas of a workload that its quota covers.
+    pub(super) fn replicas_within_quota(
         &self,
         i: usize,
-        known: Known,
+        record_set: RecordSet,
         name: &str,
         spec: &WorkloadSpec,
         authority: &Authority,
     ) -> u32 {
         let namespace = spec.namespace();
-        let Some(quota) = self.quota_at(i, known, &namespace, authority) else { return spec.replicas };
+        let Some(quota) = self.quota_at(i, record_set, &namespace, authority) else { return spec.replicas };
         let names: BTreeSet<String> = self
-            .known_at(i, known, RecordKind::WORKLOAD, None)
+            .records_at(i, record_set, RecordKind::WORKLOAD, None)
             .into_iter()
             .filter_map(|bytes| Some(self.read(bytes)?.id().key.clone()))
             .collect();
-        let mut asked: Vec<Asked> = Vec::new();
+        let mut requested: Vec<RequestedReplica> = Vec::new();
         for other in names {
-            let Some((spec, said)) = self.asked_at(i, known, &other, authority) else { continue };
+            let Some((spec, submitted_at)) = self.requested_spec_at(i, record_set, &other, authority) else {
+                continue;
+            };
             if spec.deleted || spec.namespace() != namespace {
                 continue;
             }
-            let each = Resources { instances: spec.need.instances.max(1), ..spec.need };
+            let need = Resources { instances: spec.need.instances.max(1), ..spec.need };
             for slot in 0..spec.replicas {
                 let steps = spec.growth.iter().flatten();
                 let step = steps.into_iter().find(|step| slot < step.replicas);
-                let since = step.map_or(said, |step| step.since.min(said));
-                // One on each node gets what the others leave.
+                let since = step.map_or(submitted_at, |step| step.since.min(submitted_at));
+                // A workload that runs on every node gets the quota that remains after all others.
                 let since = if spec.is_on_each_node() { Wall(u64::MAX) } else { since };
-                asked.push((since, other.clone(), slot, each));
+                requested.push((since, other.clone(), slot, need));
             }
         }
-        asked.sort_by(|a, b| (a.0, &a.1, a.2).cmp(&(b.0, &b.1, b.2)));
+        requested.sort_by(|a, b| (a.0, &a.1, a.2).cmp(&(b.0, &b.1, b.2)));
         let mut used = [0u64; 4];
-        let bounds = [
+        let limits = [
             quota.bounds.cpu_milli,
             quota.bounds.memory_bytes,
             quota.bounds.instances,
             quota.bounds.accelerator_milli,
         ];
         let mut covered = 0;
-        for (_, of, _, each) in asked {
-            let each = [
-                u64::from(each.cpu_milli),
-                each.memory_bytes,
-                u64::from(each.instances),
-                u64::from(each.accelerator_milli),
+        for (_, workload, _, need) in requested {
+            let need = [
+                u64::from(need.cpu_milli),
+                need.memory_bytes,
+                u64::from(need.instances),
+                u64::from(need.accelerator_milli),
             ];
-            let with = |k: usize| used[k].saturating_add(each[k]);
-            if (0..4).all(|k| each[k] == 0 || bounds[k].is_none_or(|most| with(k) <= most)) {
+            let with = |k: usize| used[k].saturating_add(need[k]);
+            if (0..4).all(|k| need[k] == 0 || limits[k].is_none_or(|limit| with(k) <= limit)) {
                 used = [0, 1, 2, 3].map(with);
-                covered += u32::from(of == name);
+                covered += u32::from(workload == name);
             }
         }
         covered

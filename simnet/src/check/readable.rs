@@ -1,9 +1,9 @@
-//! What a node sends, others of its version can read.
+//! Checks that every datagram a node sends can be decoded by nodes of the same version.
 
 use super::{Checker, Observed};
 use crate::cluster::Cluster;
 
-/// See the [module](self).
+/// Checks that every datagram can be decoded. See the [module](self).
 #[derive(Debug)]
 pub struct Readable;
 
@@ -14,7 +14,9 @@ impl Checker for Readable {
 
     fn observe(&mut self, _: &Cluster, _: usize, event: &Observed<'_>) -> Result<(), String> {
         match event {
-            Observed::Said { message: Err(error), .. } => Err(format!("it sends what nobody reads: {error}")),
+            Observed::Said { message: Err(error), .. } => {
+                Err(format!("the node sent a datagram that cannot be decoded: {error}"))
+            }
             _ => Ok(()),
         }
     }

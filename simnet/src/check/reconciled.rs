@@ -1,17 +1,17 @@
-//! Two nodes that reconciled in order know what either of them knew before.
+//! Checks that after a successful reconciliation both nodes have all records that either had before.
 //!
-//! A reconciliation is over in order when both sides closed it. What then is missing on
-//! one side, though the other had it when the session began and has it still, was left
-//! out; unless it may not be taken in there: its author's key is revoked, or that of the
-//! node whose certificate it renews, it lies in the
-//! future, its time is nearly over, or it is the taker's own word of a life before.
-//! Sessions in which something is refused, or with somebody who lies, prove nothing;
-//! those of two zones, and those that are for a part of all, are not meant.
+//! A session is successful when both sides have closed it. A record is then wrongly omitted if one side lacks
+//! it although the other had it at the start and still has it. A record is exempt if the receiver may not
+//! accept it: its author or the node whose certificate it renews is revoked, it is dated in the future, it is
+//! about to expire, or it is the receiver's own record from an earlier incarnation.
+//!
+//! Sessions in which a record is rejected, sessions with a malicious host, sessions between zones and partial
+//! sessions are not checked.
 
-use super::knowledge::Known;
+use super::knowledge::RecordSet;
 use super::{Checker, Observed};
 use crate::cluster::Cluster;
-use crate::cluster::reader::{node_life, order};
+use crate::cluster::reader::{node_record_ttl, record_precedence};
 use orbweave_core::io::SyncId;
 use orbweave_core::report::StoreVersion;
 use orbweave_core::{EventKind, Output};
@@ -22,50 +22,51 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
-/// One session is watched at a time, and the next one so long after it began.
-const WATCH_EVERY: Duration = Duration::from_millis(500);
-/// A session that takes longer is given up by its sides, perhaps not in order.
-const GIVEN_UP: Duration = Duration::from_secs(30);
-/// Records that have less time left than this may be left out.
-const NEARLY_OVER: Duration = Duration::from_secs(60);
-/// Of a session's number on the side that answers, these bits are the beginner's.
-const NUMBER: u64 = (1 << 40) - 1;
+/// Minimum interval between the starts of two checked sessions. Only one session is checked at a time.
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(500);
+/// Time after which both sides abort a session, possibly without completing it.
+const SESSION_TIMEOUT: Duration = Duration::from_secs(30);
+/// Records that expire within this time may be omitted.
+const EXPIRY_MARGIN: Duration = Duration::from_secs(60);
+/// Mask that extracts the initiator's session number from the responder's session number.
+const SESSION_NUMBER_MASK: u64 = (1 << 40) - 1;
 
-/// What a session of all records begins with: a frame of kind 0. Others carry a part.
-const HELLO: [u8; 2] = [0x82, 0];
+/// First bytes of a session that covers all records: a frame of kind 0. Other sessions cover only a subset.
+const HELLO_PREFIX: [u8; 2] = [0x82, 0];
 
-/// See the [module](self).
+/// Checks that a reconciliation omits no record. See the [module](self).
 #[derive(Debug, Default)]
 pub struct Reconciled {
     watched: Option<Session>,
-    next_at: Mono,
-    /// What each host knew when it was last looked at: most sessions find nothing new.
-    looked: BTreeMap<usize, (StoreVersion, Knowledge)>,
+    next_sample_at: Mono,
+    /// Cached record digests of each host, with the store version they were read at. Most sessions change
+    /// nothing.
+    digest_cache: BTreeMap<usize, (StoreVersion, DigestSet)>,
 }
 
-/// The digests of all records that a host knows.
-type Knowledge = Rc<BTreeSet<Hash>>;
+/// The digests of all records that a host has.
+type DigestSet = Rc<BTreeSet<Hash>>;
 
-/// A session under way: the one that began it, and the one that answers.
+/// A reconciliation session in progress. Arrays hold the initiator first, then the responder.
 #[derive(Debug)]
 struct Session {
     ends: [usize; 2],
     number: u64,
-    began: Mono,
-    /// What each knew when it joined in.
-    knew: [Option<Knowledge>; 2],
+    started_at: Mono,
+    /// The records that each side had when it entered the session.
+    initial_digests: [Option<DigestSet>; 2],
     closed: [bool; 2],
-    /// The earliest that each took it to be: what it held back as from the future may not seem so
-    /// later.
-    clocks: [Wall; 2],
-    /// The latest that either did: what was over by then was left out.
-    latest: Wall,
+    /// The earliest wall-clock time seen on each side. A record that it deferred as dated in the future may
+    /// not appear so later.
+    earliest_clocks: [Wall; 2],
+    /// The latest wall-clock time seen on either side. Records that had expired by then were omitted.
+    latest_clock: Wall,
 }
 
 impl Session {
-    fn note_clock(&mut self, end: usize, wall: Wall) {
-        self.clocks[end] = self.clocks[end].min(wall);
-        self.latest = self.latest.max(wall);
+    fn record_clock(&mut self, end: usize, wall: Wall) {
+        self.earliest_clocks[end] = self.earliest_clocks[end].min(wall);
+        self.latest_clock = self.latest_clock.max(wall);
     }
 }
 
@@ -77,24 +78,24 @@ impl Checker for Reconciled {
     fn observe(&mut self, cluster: &Cluster, host: usize, event: &Observed<'_>) -> Result<(), String> {
         match event {
             Observed::Output(Output::Sync { id, bytes }) => {
-                if bytes.starts_with(&HELLO) {
-                    self.begun(cluster, host, *id);
+                if bytes.starts_with(&HELLO_PREFIX) {
+                    self.maybe_watch_session(cluster, host, *id);
                 }
-                if let Some((session, end)) = self.of(cluster, host, *id) {
-                    session.note_clock(end, cluster.corrected(host));
+                if let Some((session, end)) = self.watched_session(cluster, host, *id) {
+                    session.record_clock(end, cluster.corrected_wall_time(host));
                 }
-                if let Some((session, end)) = self.of(cluster, host, *id)
-                    && session.knew[end].is_none()
+                if let Some((session, end)) = self.watched_session(cluster, host, *id)
+                    && session.initial_digests[end].is_none()
                 {
-                    let known = self.known(cluster, host);
+                    let digests = self.current_digests(cluster, host);
                     if let Some(session) = &mut self.watched {
-                        session.knew[end] = Some(known);
+                        session.initial_digests[end] = Some(digests);
                     }
                 }
             }
             Observed::Output(Output::SyncClose { id }) => {
-                if let Some((session, end)) = self.of(cluster, host, *id) {
-                    session.note_clock(end, cluster.corrected(host));
+                if let Some((session, end)) = self.watched_session(cluster, host, *id) {
+                    session.record_clock(end, cluster.corrected_wall_time(host));
                     session.closed[end] = true;
                 }
             }
@@ -105,9 +106,9 @@ impl Checker for Reconciled {
                 self.watched.take_if(|session| session.ends.contains(&host));
             }
             Observed::Settled => {
-                self.watched.take_if(|session| cluster.time.since(session.began) > GIVEN_UP);
+                self.watched.take_if(|session| cluster.time.since(session.started_at) > SESSION_TIMEOUT);
                 if let Some(session) = self.watched.take_if(|session| session.closed == [true, true]) {
-                    return self.judge(cluster, &session);
+                    return self.check_session(cluster, &session);
                 }
             }
             _ => {}
@@ -117,92 +118,114 @@ impl Checker for Reconciled {
 }
 
 impl Reconciled {
-    /// Watches a session from its beginning on, if it is the time for one.
-    fn begun(&mut self, cluster: &Cluster, host: usize, id: SyncId) {
-        let Some(peer) = cluster.peer_of(host, &id.peer).filter(|_| id.ours) else { return };
+    /// Starts watching a new session, if the next sample is due.
+    fn maybe_watch_session(&mut self, cluster: &Cluster, host: usize, id: SyncId) {
+        let Some(peer) = cluster.resolve_peer(host, &id.peer).filter(|_| id.ours) else { return };
         let ends = [host, peer];
         let zone = |end: usize| &cluster.hosts[end].options.zone;
-        let lies = ends.into_iter().any(|end| cluster.is_controlled(end));
-        if self.watched.is_some() || cluster.time < self.next_at || lies || zone(host) != zone(peer) {
+        let is_malicious = ends.into_iter().any(|end| cluster.is_controlled(end));
+        if self.watched.is_some()
+            || cluster.time < self.next_sample_at
+            || is_malicious
+            || zone(host) != zone(peer)
+        {
             return;
         }
-        self.next_at = cluster.time + WATCH_EVERY;
-        let (began, number) = (cluster.time, id.number & NUMBER);
+        self.next_sample_at = cluster.time + SAMPLE_INTERVAL;
+        let (started_at, number) = (cluster.time, id.number & SESSION_NUMBER_MASK);
         let (clocks, latest) = ([Wall(u64::MAX); 2], Wall(0));
-        self.watched =
-            Some(Session { ends, number, began, knew: [None, None], closed: [false, false], clocks, latest });
+        self.watched = Some(Session {
+            ends,
+            number,
+            started_at,
+            initial_digests: [None, None],
+            closed: [false, false],
+            earliest_clocks: clocks,
+            latest_clock: latest,
+        });
     }
 
-    /// The session that is watched, if it is this one, and which end of it the host is.
-    fn of(&mut self, cluster: &Cluster, host: usize, id: SyncId) -> Option<(&mut Session, usize)> {
+    /// Returns the watched session and the index of the host's end, if `id` identifies that session.
+    fn watched_session(
+        &mut self,
+        cluster: &Cluster,
+        host: usize,
+        id: SyncId,
+    ) -> Option<(&mut Session, usize)> {
         let session = self.watched.as_mut()?;
         let end = usize::from(!id.ours);
         let same = session.ends[end] == host
-            && cluster.peer_of(host, &id.peer) == Some(session.ends[1 - end])
-            && session.number == id.number & NUMBER;
+            && cluster.resolve_peer(host, &id.peer) == Some(session.ends[1 - end])
+            && session.number == id.number & SESSION_NUMBER_MASK;
         same.then_some((session, end))
     }
 }
 
 impl Reconciled {
-    fn judge(&mut self, cluster: &Cluster, session: &Session) -> Result<(), String> {
+    fn check_session(&mut self, cluster: &Cluster, session: &Session) -> Result<(), String> {
         if session.ends.into_iter().any(|end| cluster.is_controlled(end)) {
             return Ok(());
         }
-        let now = session.ends.map(|end| self.known(cluster, end));
-        for (giver, taker) in [(0, 1), (1, 0)] {
-            let Some(knew) = &session.knew[giver] else { continue };
-            let ends = (session.ends[giver], session.ends[taker]);
-            let clocks = (session.clocks[taker], session.latest);
-            lacks_nothing(cluster, ends, clocks, knew, (&now[giver], &now[taker]))?;
+        let now = session.ends.map(|end| self.current_digests(cluster, end));
+        for (sender, receiver) in [(0, 1), (1, 0)] {
+            let Some(initial) = &session.initial_digests[sender] else { continue };
+            let ends = (session.ends[sender], session.ends[receiver]);
+            let clocks = (session.earliest_clocks[receiver], session.latest_clock);
+            check_nothing_omitted(cluster, ends, clocks, initial, (&now[sender], &now[receiver]))?;
         }
         Ok(())
     }
 
-    fn known(&mut self, cluster: &Cluster, i: usize) -> Knowledge {
-        let Some(node) = cluster.hosts[i].up() else { return Knowledge::default() };
+    fn current_digests(&mut self, cluster: &Cluster, i: usize) -> DigestSet {
+        let Some(node) = cluster.hosts[i].up() else { return DigestSet::default() };
         let version = node.store_version();
-        match self.looked.get(&i) {
-            Some((looked, known)) if *looked == version => known.clone(),
+        match self.digest_cache.get(&i) {
+            Some((cached_version, digests)) if *cached_version == version => digests.clone(),
             _ => {
-                let known = Knowledge::new(node.digests().collect());
-                self.looked.insert(i, (version, known.clone()));
-                known
+                let digests = DigestSet::new(node.digests().collect());
+                self.digest_cache.insert(i, (version, digests.clone()));
+                digests
             }
         }
     }
 }
 
-/// Whether one host knows what another knew before, and knows still.
-fn lacks_nothing(
+/// Checks that the receiver has every record that the sender had before the session and still has.
+fn check_nothing_omitted(
     cluster: &Cluster,
-    (giver, taker): (usize, usize),
+    (sender, receiver): (usize, usize),
     clocks: (Wall, Wall),
-    before: &Knowledge,
-    (still, there): (&Knowledge, &Knowledge),
+    before: &DigestSet,
+    (sender_now, receiver_now): (&DigestSet, &DigestSet),
 ) -> Result<(), String> {
-    if before == there || before.iter().all(|digest| there.contains(digest) || !still.contains(digest)) {
+    if before == receiver_now
+        || before.iter().all(|digest| receiver_now.contains(digest) || !sender_now.contains(digest))
+    {
         return Ok(());
     }
-    let disk = &cluster.hosts[giver].disk;
-    for record in disk.all().into_iter().filter_map(|bytes| cluster.read(bytes)) {
+    let disk = &cluster.hosts[sender].disk;
+    for record in disk.latest_records().into_iter().filter_map(|bytes| cluster.read(bytes)) {
         let digest = record.digest();
-        let left_out = before.contains(&digest) && still.contains(&digest) && !there.contains(&digest);
-        if left_out && takes(cluster, taker, clocks, &record) {
-            let (giver, taker) = (&cluster.hosts[giver].name, &cluster.hosts[taker].name);
-            return Err(format!("{taker} lacks {record:?} after it reconciled with {giver}, which had it"));
+        let left_out =
+            before.contains(&digest) && sender_now.contains(&digest) && !receiver_now.contains(&digest);
+        if left_out && would_accept(cluster, receiver, clocks, &record) {
+            let (sender, receiver) = (&cluster.hosts[sender].name, &cluster.hosts[receiver].name);
+            return Err(format!(
+                "{receiver} lacks {record:?} after it reconciled with {sender}, which had it"
+            ));
         }
     }
     Ok(())
 }
 
-/// Whether a host would take a record in by these clocks: nothing is newer there, and nothing bars it.
-fn takes(cluster: &Cluster, i: usize, (clock, latest): (Wall, Wall), record: &Record) -> bool {
-    let (id, host, now) = (record.id(), &cluster.hosts[i], cluster.corrected(i));
+/// Returns whether a host would accept a record, given these clock readings: it has no newer version, and no
+/// rule excludes the record.
+fn would_accept(cluster: &Cluster, i: usize, (clock, latest): (Wall, Wall), record: &Record) -> bool {
+    let (id, host, now) = (record.id(), &cluster.hosts[i], cluster.corrected_wall_time(i));
     let newest = host.disk.newest(&wire::encode(id)).and_then(|bytes| cluster.read(bytes));
-    let superseded = newest.is_some_and(|newest| order(&newest) >= order(record));
-    // A claim ends with the node record of its author.
-    let ends = match id.kind {
+    let superseded = newest.is_some_and(|newest| record_precedence(&newest) >= record_precedence(record));
+    // A claim expires together with its author's node record.
+    let expires_at = match id.kind {
         RecordKind::WORKLOAD
         | RecordKind::TRUST
         | RecordKind::CERTIFICATE
@@ -210,19 +233,20 @@ fn takes(cluster: &Cluster, i: usize, (clock, latest): (Wall, Wall), record: &Re
         | RecordKind::QUOTA
         | RecordKind::SECRET => None,
         RecordKind::CLAIM => {
-            let of = host.disk.about(RecordKind::NODE, None).into_iter().filter_map(|b| cluster.read(b));
-            let of = of.filter(|node| node.id().author == id.author);
-            Some(of.map(|node| node.hlc().wall + node_life(&node)).max().unwrap_or_default())
+            let node_records =
+                host.disk.about(RecordKind::NODE, None).into_iter().filter_map(|b| cluster.read(b));
+            let node_records = node_records.filter(|node| node.id().author == id.author);
+            Some(node_records.map(|node| node.hlc().wall + node_record_ttl(&node)).max().unwrap_or_default())
         }
-        RecordKind::NODE => Some(record.hlc().wall + node_life(record)),
+        RecordKind::NODE => Some(record.hlc().wall + node_record_ttl(record)),
         _ => Some(record.hlc().wall + NODE_RECORD_LIFE),
     };
-    let over = ends.is_some_and(|end| end <= latest.max(now) + NEARLY_OVER);
+    let is_expiring = expires_at.is_some_and(|end| end <= latest.max(now) + EXPIRY_MARGIN);
     let early = record.hlc().wall > clock.min(now) + limit::CLOCK_AHEAD_MAX / 2;
-    // A renewal is about the node that its key names.
+    // The key of a certificate record names the node whose certificate is renewed.
     let renewed = id.key.parse::<PublicKey>().ok().filter(|_| id.kind == RecordKind::CERTIFICATE);
-    let revoked = cluster.authority_at(i, Known::Heard).is_none_or(|authority| {
+    let revoked = cluster.authority_at(i, RecordSet::WithPending).is_none_or(|authority| {
         authority.is_revoked(&id.author) || renewed.is_some_and(|node| authority.is_revoked(&node))
     });
-    host.up().is_some() && id.author != host.id.into() && !(superseded || over || early || revoked)
+    host.up().is_some() && id.author != host.id.into() && !(superseded || is_expiring || early || revoked)
 }

@@ -1,20 +1,19 @@
-//! What disks hold was really said, and stays said.
+//! Checks that the records on disks are authentic and are never lost or rolled back.
 //!
-//! - A record on another host's disk is signed by its author and, if the author is a
-//!   host that does not lie, byte for byte one that this host made. Others' authors are
-//!   keys of the mesh: operators, admission keys, roots.
-//! - On no disk an older record takes the place of a newer one, unless that is dated in the
-//!   future, or a record that of
-//!   another author's.
-//! - Nothing from the future is taken in: at most 30 s ahead of the host's own clock.
-//! - A workload's record, deleted ones above all, a trust document or a certificate is
-//!   dropped only when its author was revoked, or the node whose certificate it renews.
-//! - What the node believes is what its disk holds or is about to.
+//! - A record on another host's disk is signed by its author. If the author is an honest host, the record is
+//!   byte for byte one that this host created. Any other author is a key of the mesh: an operator, admission
+//!   or root key.
+//! - A record never replaces a newer one, unless the newer one is dated in the future, and never replaces
+//!   another author's record.
+//! - No record is accepted that is more than 30 s ahead of the host's clock.
+//! - A workload record (especially a deletion), a trust document or a certificate is dropped only if its
+//!   author, or the node whose certificate it renews, was revoked.
+//! - The records in a node's memory match the durable and pending records on its disk.
 
-use super::knowledge::Known;
+use super::knowledge::RecordSet;
 use super::{Checker, Observed};
 use crate::cluster::Cluster;
-use crate::cluster::reader::{disk_key, node_life, order};
+use crate::cluster::reader::{disk_key, node_record_ttl, record_precedence};
 use crate::lookup::Lookup;
 use orbweave_core::Output;
 use orbweave_core::io::Write;
@@ -25,24 +24,24 @@ use orbweave_trust::{Authority, Genesis, Roles};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// One host is compared with its disk each time that this has passed, and as much
-/// happened as it has records: so that comparing costs no more than what happens.
-const COMPARE_EVERY: Duration = Duration::from_millis(250);
-/// Kinds that are kept for as long as their author is trusted.
-const KEPT: [RecordKind; 5] =
+/// Minimum interval between comparisons of a host's memory with its disk. The next comparison also waits for
+/// as many inputs as the host had records, so that checking costs no more than simulating.
+const COMPARE_INTERVAL: Duration = Duration::from_millis(250);
+/// Record kinds that are kept as long as their author is trusted.
+const PERMANENT_KINDS: [RecordKind; 5] =
     [RecordKind::WORKLOAD, RecordKind::TRUST, RecordKind::CERTIFICATE, RecordKind::CORDON, RecordKind::QUOTA];
 
-/// See the [module](self).
+/// Checks that stored records are authentic and are never lost or rolled back. See the [module](self).
 #[derive(Debug, Default)]
 pub struct Records {
-    /// Digests of what hosts made.
-    made: Lookup<Hash, ()>,
-    /// A host that is just starting.
-    started: Option<usize>,
+    /// Digests of the records that hosts created.
+    authored_digests: Lookup<Hash, ()>,
+    /// The host that is currently starting, if any.
+    starting_host: Option<usize>,
     compare_at: Mono,
-    compared: usize,
-    /// How often a node must settle before the next comparison.
-    owed: usize,
+    last_compared_host: usize,
+    /// Number of `Settled` events to skip before the next comparison.
+    events_until_compare: usize,
 }
 
 impl Checker for Records {
@@ -56,9 +55,9 @@ impl Checker for Records {
                 for (n, write) in writes.iter().enumerate() {
                     match write {
                         Write::PutRecord { key, value } => {
-                            self.put(cluster, host, key, value, &writes[..n])?;
+                            self.check_put(cluster, host, key, value, &writes[..n])?;
                         }
-                        Write::DropRecord { key } => dropped(cluster, host, key, writes)?,
+                        Write::DropRecord { key } => check_drop(cluster, host, key, writes)?,
                         Write::PutSelf { .. }
                         | Write::PutRelease { .. }
                         | Write::PutEntry { .. }
@@ -68,23 +67,25 @@ impl Checker for Records {
                 Ok(())
             }
             Observed::Started => {
-                self.started = Some(host);
+                self.starting_host = Some(host);
                 Ok(())
             }
-            Observed::Settled if self.started == Some(host) => {
-                self.started = None;
-                compare(cluster, host)
+            Observed::Settled if self.starting_host == Some(host) => {
+                self.starting_host = None;
+                check_memory_matches_disk(cluster, host)
             }
-            Observed::Settled if self.owed > 0 || cluster.time < self.compare_at => {
-                self.owed = self.owed.saturating_sub(1);
+            Observed::Settled if self.events_until_compare > 0 || cluster.time < self.compare_at => {
+                self.events_until_compare = self.events_until_compare.saturating_sub(1);
                 Ok(())
             }
             Observed::Settled => {
-                self.compare_at = cluster.time + COMPARE_EVERY;
-                self.compared = (self.compared + 1) % cluster.hosts.len();
-                let other = self.compared;
-                self.owed = cluster.hosts[other].up().map_or(0, orbweave_core::Node::record_count);
-                compare(cluster, other).map_err(|why| format!("{}: {why}", cluster.hosts[other].name))
+                self.compare_at = cluster.time + COMPARE_INTERVAL;
+                self.last_compared_host = (self.last_compared_host + 1) % cluster.hosts.len();
+                let other = self.last_compared_host;
+                self.events_until_compare =
+                    cluster.hosts[other].up().map_or(0, orbweave_core::Node::record_count);
+                check_memory_matches_disk(cluster, other)
+                    .map_err(|why| format!("{}: {why}", cluster.hosts[other].name))
             }
             _ => Ok(()),
         }
@@ -92,7 +93,7 @@ impl Checker for Records {
 }
 
 impl Records {
-    fn put(
+    fn check_put(
         &mut self,
         cluster: &Cluster,
         host: usize,
@@ -103,16 +104,16 @@ impl Records {
         if cluster.is_controlled(host) {
             return Ok(());
         }
-        let record = cluster.read(value).ok_or("it writes down a record that nobody signed")?;
+        let record = cluster.read(value).ok_or("the node stored a record that nobody signed")?;
         if wire::encode(record.id()) != key {
-            return Err(format!("{record:?} takes the place of another author's"));
+            return Err(format!("{record:?} replaces another author's record"));
         }
-        self.genuine(cluster, host, &record)?;
-        if !cluster.says(host, &record) {
-            let latest = cluster.corrected(host) + limit::CLOCK_AHEAD_MAX;
+        self.check_authentic(cluster, host, &record)?;
+        if !cluster.is_author(host, &record) {
+            let latest = cluster.corrected_wall_time(host) + limit::CLOCK_AHEAD_MAX;
             if record.hlc().wall > latest {
                 let ahead = record.hlc().wall.0 - latest.0;
-                return Err(format!("{record:?} is taken in {ahead} ms before its time"));
+                return Err(format!("{record:?} was accepted {ahead} ms before its time"));
             }
         }
         let same = |write: &Write| match write {
@@ -125,49 +126,53 @@ impl Records {
             None => cluster.hosts[host].disk.newest(key).map(<[u8]>::to_vec),
         };
         match held.and_then(|bytes| cluster.read(&bytes)) {
-            // What a clock dated that was ahead of all others yields to what its author says since.
+            // A record dated by a clock that ran ahead is superseded by its author's later records.
             Some(held) if is_corrected(held.hlc(), record.hlc(), cluster.wall() + limit::CLOCK_AHEAD_MAX) => {
                 Ok(())
             }
-            // What a node says itself takes the place of what it said before, by whatever clock.
-            Some(_) if cluster.says(host, &record) => Ok(()),
-            Some(held) if order(&held) > order(&record) => {
+            // A node's own record replaces its previous one, regardless of timestamps.
+            Some(_) if cluster.is_author(host, &record) => Ok(()),
+            Some(held) if record_precedence(&held) > record_precedence(&record) => {
                 Err(format!("{record:?} takes the place of the newer {held:?}"))
             }
             _ => Ok(()),
         }
     }
 
-    /// Whether the author of a record made it.
-    fn genuine(&mut self, cluster: &Cluster, host: usize, record: &Record) -> Result<(), String> {
+    /// Checks that a record was really created by its author.
+    fn check_authentic(&mut self, cluster: &Cluster, host: usize, record: &Record) -> Result<(), String> {
         let digest = record.digest();
         match cluster.author_of(record) {
-            _ if cluster.says(host, record) => drop(self.made.get_or_insert_with(digest, || ())),
+            _ if cluster.is_author(host, record) => {
+                self.authored_digests.get_or_insert_with(digest, || ());
+            }
             Some(author) if cluster.is_controlled(author) => {}
             Some(author) => {
-                let planted = || {
+                let is_preloaded = || {
                     let key = wire::encode(record.id());
                     cluster.hosts[author].disk.record(&key).is_some_and(|held| held == &record.bytes()[..])
                 };
-                if self.made.get(&digest).is_none() && !planted() {
-                    return Err(format!("{record:?} is none that its author made"));
+                if self.authored_digests.get(&digest).is_none() && !is_preloaded() {
+                    return Err(format!("{record:?} was not created by its author"));
                 }
             }
-            None if cluster.speaks(&record.id().author) => {}
-            None => return Err(format!("{record:?} is the word of a stranger")),
+            None if cluster.is_authorized_key(&record.id().author) => {}
+            None => return Err(format!("{record:?} is signed by an unauthorized key")),
         }
         Ok(())
     }
 }
 
-/// What is kept is dropped for one reason only.
-fn dropped(cluster: &Cluster, host: usize, key: &[u8], writes: &[Write]) -> Result<(), String> {
+/// Checks that a record of a permanent kind is dropped only because of a revocation.
+fn check_drop(cluster: &Cluster, host: usize, key: &[u8], writes: &[Write]) -> Result<(), String> {
     if cluster.is_controlled(host) {
         return Ok(());
     }
     let held = cluster.hosts[host].disk.newest(key).and_then(|bytes| cluster.read(bytes));
-    let Some(record) = held.filter(|record| KEPT.contains(&record.id().kind)) else { return Ok(()) };
-    let authority = cluster.authority_at(host, Known::Heard);
+    let Some(record) = held.filter(|record| PERMANENT_KINDS.contains(&record.id().kind)) else {
+        return Ok(());
+    };
+    let authority = cluster.authority_at(host, RecordSet::WithPending);
     let mut revoked = authority.is_some_and(|authority| is_revoked(&authority, record.id()));
     // The revocation itself may be in the same batch.
     revoked |= writes.iter().any(|write| match write {
@@ -176,58 +181,62 @@ fn dropped(cluster: &Cluster, host: usize, key: &[u8], writes: &[Write]) -> Resu
         }
         _ => false,
     });
-    if revoked { Ok(()) } else { Err(format!("{record:?} is forgotten before its time")) }
+    if revoked {
+        Ok(())
+    } else {
+        Err(format!("{record:?} was dropped before its time, without a revocation"))
+    }
 }
 
-/// Whether a record's author was revoked, or the node whose certificate it renews.
+/// Returns whether a record's author, or the node whose certificate it renews, is revoked.
 fn is_revoked(authority: &Authority, id: &RecordId) -> bool {
-    let about = id.key.parse().is_ok_and(|key| authority.is_revoked(&key));
-    authority.is_revoked(&id.author) || (id.kind == RecordKind::CERTIFICATE && about)
+    let is_subject_revoked = id.key.parse().is_ok_and(|key| authority.is_revoked(&key));
+    authority.is_revoked(&id.author) || (id.kind == RecordKind::CERTIFICATE && is_subject_revoked)
 }
 
-/// Whether a node holds in memory what its disk holds, or is about to.
-fn compare(cluster: &Cluster, i: usize) -> Result<(), String> {
+/// Checks that the records in a node's memory match the durable and pending records on its disk.
+fn check_memory_matches_disk(cluster: &Cluster, i: usize) -> Result<(), String> {
     let host = &cluster.hosts[i];
     let Some(node) = host.up().filter(|_| !cluster.is_controlled(i)) else { return Ok(()) };
-    if host.clock_set > Mono(0) && host.woken.0 <= host.clock_set {
-        // It has not looked at its clock since that was set.
+    if host.clock_set_at > Mono(0) && host.last_wakeup.0 <= host.clock_set_at {
+        // The node has not read its clock since the clock was set.
         return Ok(());
     }
-    let believed: BTreeSet<Hash> = node.digests().collect();
-    let (authority, now) = (cluster.authority_at(i, Known::Heard), cluster.corrected(i));
+    let in_memory: BTreeSet<Hash> = node.digests().collect();
+    let (authority, now) = (cluster.authority_at(i, RecordSet::WithPending), cluster.corrected_wall_time(i));
     let mut written = BTreeSet::new();
-    for bytes in host.disk.all() {
+    for bytes in host.disk.latest_records() {
         let Some(record) = cluster.read(bytes) else { continue };
         written.insert(record.digest());
         let RecordId { kind, key, author } = record.id();
-        // Its own newest may still be staged, and then it believes the one before.
+        // The node's own newest record may still be staged, in which case it uses the previous one.
         let own = *author == host.id.into();
         let staged = own || host.disk.record(&disk_key(*kind, key, *author)) != Some(bytes);
-        let life = if *kind == RecordKind::NODE { node_life(&record) } else { NODE_RECORD_LIFE };
-        // A clock that was ahead until peers corrected it has ended what was about to end.
-        let holds = KEPT.contains(kind) || record.hlc().wall + life > now + limit::CLOCK_AHEAD_MAX;
+        let ttl = if *kind == RecordKind::NODE { node_record_ttl(&record) } else { NODE_RECORD_LIFE };
+        // A clock that ran ahead until peers corrected it may have expired records slightly early.
+        let is_live =
+            PERMANENT_KINDS.contains(kind) || record.hlc().wall + ttl > now + limit::CLOCK_AHEAD_MAX;
         let trusted = authority.as_ref().is_some_and(|a| !is_revoked(a, record.id()));
-        if !staged && holds && trusted && !believed.contains(&record.digest()) {
-            return Err(format!("{record:?} is on its disk, and it does not know of it"));
+        if !staged && is_live && trusted && !in_memory.contains(&record.digest()) {
+            return Err(format!("{record:?} is on the node's disk, and it does not know of it"));
         }
     }
-    match believed.difference(&written).next() {
-        // Or what the disk did while the node stood still is yet to be told to it.
+    match in_memory.difference(&written).next() {
+        // A backlog means that the node has not yet received disk completions from while it was frozen.
         Some(_) if host.disk.pending() > 0 || !host.backlog.is_empty() => Ok(()),
         Some(digest) => {
             let record = node.records().find(|record| record.digest() == *digest);
-            Err(format!("it believes {record:?}, which is not on its disk"))
+            Err(format!("the node has {record:?} in memory, but not on its disk"))
         }
         None => Ok(()),
     }
 }
 
 impl Cluster {
-    /// Whether a key that is no host's may say anything: an operator's, the admission
-    /// key, a root's.
-    fn speaks(&self, key: &PublicKey) -> bool {
+    /// Returns whether a key that belongs to no host may author records: an operator, admission or root key.
+    fn is_authorized_key(&self, key: &PublicKey) -> bool {
         let entitled = |roles: Roles| roles.contains(Roles::OPERATE) || roles.contains(Roles::ADMIT);
-        Genesis::verify(&self.world.genesis, None, &*self.check).is_ok_and(|(_, genesis)| {
+        Genesis::verify(&self.world.genesis, None, &*self.signature_cache).is_ok_and(|(_, genesis)| {
             genesis.roots.contains(key) || genesis.grants.iter().any(|g| g.key == *key && entitled(g.roles))
         })
     }

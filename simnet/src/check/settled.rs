@@ -1,7 +1,7 @@
-//! What must hold once all is well. Each says what is wrong. Islands are looked at one by
-//! one: what holds in one says nothing about another.
+//! Conditions that must hold once the mesh has converged. Each function returns an error that describes the
+//! unmet condition. Islands are checked independently.
 
-use super::liveness::{agreed, runs_as_held};
+use super::liveness::{agreed_holders, check_instances_match_holders};
 use crate::cluster::Cluster;
 use crate::host::Host;
 use orbweave_core::Node;
@@ -11,10 +11,11 @@ use orbweave_model::{NodeId, WorkloadName};
 use orbweave_state::record::{Record, RecordId, RecordKind, Scope};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Every node that is up holds the same records as the others of its zone, and what is for
-/// the whole mesh as all others. Of two records of one node that say the same, either will
-/// do: each node says again every fifteen minutes what it is, others take minutes to hear of
-/// it, and of 20 nodes one has always just done so.
+/// Checks that every running node has the same records as the rest of its zone, and the same mesh-wide
+/// records as all other nodes.
+///
+/// Two versions of a node's record with the same content count as equal. Each node refreshes its record every
+/// fifteen minutes and the refresh takes minutes to spread, so among 20 nodes one is always in transit.
 pub fn converged(cluster: &Cluster) -> Result<(), String> {
     (0..cluster.islands()).try_for_each(|island| converged_in(cluster, island))
 }
@@ -24,34 +25,35 @@ fn converged_in(cluster: &Cluster, island: usize) -> Result<(), String> {
     for zone in cluster.zones_in(island) {
         let mut up = cluster.on_land_of(island, zone).filter_map(|(_, host)| Some((host, host.up()?)));
         let Some(one) = up.next() else { continue };
-        up.try_for_each(|other| same_records(one, other, |_| true))?;
+        up.try_for_each(|other| check_same_records(one, other, |_| true))?;
         let (host, node) = *first.get_or_insert(one);
-        same_records((host, node), one, |record| record.id().kind.scope() == Scope::Mesh)?;
+        check_same_records((host, node), one, |record| record.id().kind.scope() == Scope::Mesh)?;
     }
     Ok(())
 }
 
-/// Whether two nodes hold the same of these records.
-fn same_records(
+/// Checks that two nodes have the same records, among those that match `include`.
+fn check_same_records(
     (host, node): (&Host, &Node),
     (other_host, other): (&Host, &Node),
-    of: impl Fn(&&Record) -> bool,
+    include: impl Fn(&&Record) -> bool,
 ) -> Result<(), String> {
-    let (count, others) = (node.records().filter(&of).count(), other.records().filter(&of).count());
-    let pairs = || node.records().filter(&of).zip(other.records().filter(&of));
-    if count == others && pairs().all(|(a, b)| says_the_same(a, b)) {
+    let (count, others) = (node.records().filter(&include).count(), other.records().filter(&include).count());
+    let pairs = || node.records().filter(&include).zip(other.records().filter(&include));
+    if count == others && pairs().all(|(a, b)| is_equivalent(a, b)) {
         return Ok(());
     }
-    let (only_a, only_b) = (lacked(node, other, &of), lacked(other, node, &of));
+    let (only_a, only_b) =
+        (first_missing_record(node, other, &include), first_missing_record(other, node, &include));
     Err(format!(
-        "{} holds {count} records and {} {others}, and they differ: only the one {only_a:?}, only the other {only_b:?}",
+        "{} has {count} records and {} has {others}, and they differ: only the first has {only_a:?}, only \
+         the second has {only_b:?}",
         host.name, other_host.name
     ))
 }
 
-/// Whether two records say the same, but for when a node last said what it is, and where it was
-/// on the map of round trips then.
-fn says_the_same(a: &Record, b: &Record) -> bool {
+/// Returns whether two records are equal, ignoring a node's refresh time and network coordinates.
+fn is_equivalent(a: &Record, b: &Record) -> bool {
     a.digest() == b.digest()
         || a.id() == b.id()
             && match a.id().kind {
@@ -65,16 +67,19 @@ fn says_the_same(a: &Record, b: &Record) -> bool {
             }
 }
 
-/// The first record of a node that says what the other does not know.
-fn lacked<'a>(node: &'a Node, other: &Node, of: impl Fn(&&Record) -> bool) -> Option<&'a Record> {
+/// Returns the first record of `node` for which `other` has no equivalent.
+fn first_missing_record<'a>(
+    node: &'a Node,
+    other: &Node,
+    include: impl Fn(&&Record) -> bool,
+) -> Option<&'a Record> {
     let known: BTreeMap<&RecordId, &Record> = other.records().map(|record| (record.id(), record)).collect();
     node.records()
-        .filter(of)
-        .find(|record| known.get(record.id()).is_none_or(|held| !says_the_same(record, held)))
+        .filter(include)
+        .find(|record| known.get(record.id()).is_none_or(|held| !is_equivalent(record, held)))
 }
 
-/// Every node that is up sees every other of its zone that is up, and nobody else of all
-/// hosts, as alive.
+/// Checks that every running node sees exactly the running hosts of its zone as alive.
 pub fn members_agree(cluster: &Cluster) -> Result<(), String> {
     (0..cluster.islands()).try_for_each(|island| members_agree_in(cluster, island))
 }
@@ -84,7 +89,7 @@ fn members_agree_in(cluster: &Cluster, island: usize) -> Result<(), String> {
         let Some(node) = host.up() else { continue };
         let is_of_zone =
             |i: usize| cluster.island_of[i] == island && cluster.hosts[i].options.zone == host.options.zone;
-        // A clone is no member of its own.
+        // A clone is not a separate member.
         let members = cluster.islands[island].iter().filter(|i| is_of_zone(**i) && !cluster.is_clone(**i));
         let members = members.map(|i| &cluster.hosts[*i]);
         for other in members.filter(|other| !other.is_scheduled()) {
@@ -93,17 +98,21 @@ fn members_agree_in(cluster: &Cluster, island: usize) -> Result<(), String> {
                 return Err(format!("{} sees {} as {seen:?}", host.name, other.name));
             }
         }
-        let stranger =
+        let is_foreign_and_alive =
             |id: &NodeId| cluster.host_of(id).is_none_or(|i| !is_of_zone(i)) && node.sees_alive(*id);
-        if let Some(id) = node.known().find(stranger) {
-            return Err(format!("{} sees {} as alive, which is not of its zone", host.name, id.short()));
+        if let Some(id) = node.known().find(is_foreign_and_alive) {
+            return Err(format!(
+                "{} sees {} as alive, although that node is not in its zone",
+                host.name,
+                id.short()
+            ));
         }
     }
     zones_agree_in(cluster, island)
 }
 
-/// Every node sees every other zone of which somebody is up as alive, and one leader for all
-/// of its own.
+/// Checks that every node sees each zone with a running host as alive, and that all nodes in a zone follow
+/// the same leader.
 fn zones_agree_in(cluster: &Cluster, island: usize) -> Result<(), String> {
     let alive: BTreeSet<&str> = cluster
         .zones_in(island)
@@ -124,19 +133,18 @@ fn zones_agree_in(cluster: &Cluster, island: usize) -> Result<(), String> {
                 .map(|zone| zone.name)
                 .collect();
             if let Some(missed) = alive.iter().find(|zone| !sees.contains(**zone)) {
-                return Err(format!("{} sees nobody, or several, speak for zone {missed}", host.name));
+                return Err(format!("{} sees no leader, or several leaders, for zone {missed}", host.name));
             }
             if *leader.get_or_insert(node.followed_leader()) != node.followed_leader() {
-                return Err(format!("{} follows another leader than others of its zone", host.name));
+                return Err(format!("{} follows a different leader than other nodes in its zone", host.name));
             }
         }
     }
     Ok(())
 }
 
-/// In the view of every node that is up, each slot has one holder, which runs; all
-/// views name the same; and executors run these and nothing else of the workload. It
-/// concerns the islands in which somebody knows the workload.
+/// Checks that all running nodes see the same single running holder for each slot, and that executors run
+/// exactly these slots of the workload. Applies to the islands in which some node has the workload.
 pub fn placed(cluster: &Cluster, workload: &str, replicas: u32) -> Result<(), String> {
     let name: WorkloadName = workload.parse().map_err(|e| format!("{e}"))?;
     let concerned = |island: &usize| {
@@ -147,7 +155,7 @@ pub fn placed(cluster: &Cluster, workload: &str, replicas: u32) -> Result<(), St
     };
     let islands: Vec<usize> = (0..cluster.islands()).filter(concerned).collect();
     if islands.is_empty() && replicas > 0 {
-        return Err("nobody knows it".into());
+        return Err("no node has the workload".into());
     }
     islands.into_iter().try_for_each(|island| placed_in(cluster, island, &name, replicas))
 }
@@ -160,23 +168,23 @@ fn placed_in(cluster: &Cluster, island: usize, name: &WorkloadName, replicas: u3
             return Err(format!("{} sees slot {} vacant", host.name, vacant.slot));
         }
         if slots.len() != replicas as usize {
-            return Err(format!("{} sees {} slots, not {replicas}", host.name, slots.len()));
+            return Err(format!("{} sees {} slots, expected {replicas}", host.name, slots.len()));
         }
     }
     let zones = cluster.zones_in(island);
-    let agreed = agreed(cluster, island, &zones, name)?;
+    let agreed = agreed_holders(cluster, island, &zones, name)?;
     if agreed.len() != replicas as usize {
-        return Err(format!("{} slots have a holder, not {replicas}", agreed.len()));
+        return Err(format!("{} slots have a holder, expected {replicas}", agreed.len()));
     }
-    runs_as_held(cluster, island, &zones, name, &agreed)
+    check_instances_match_holders(cluster, island, &zones, name, &agreed)
 }
 
-/// Nothing of the workload runs anywhere, and nobody claims any of it.
+/// Checks that no instance of the workload runs and that no node claims any of its slots.
 pub fn gone(cluster: &Cluster, workload: &str) -> Result<(), String> {
     let name: WorkloadName = workload.parse().map_err(|e| format!("{e}"))?;
     for (_, host) in cluster.up() {
         if host.instances.values().any(|i| i.workload == name) {
-            return Err(format!("{} still runs it", host.name));
+            return Err(format!("{} still runs the workload", host.name));
         }
         if host.up().is_some_and(|node| node.slots(&name).iter().any(|s| s.holding.is_some())) {
             return Err(format!("{} still sees a claim", host.name));
@@ -185,7 +193,7 @@ pub fn gone(cluster: &Cluster, workload: &str) -> Result<(), String> {
     Ok(())
 }
 
-/// Members agree, records are equal, and the workload is placed.
+/// Checks that members agree, records are equal, and the workload is placed.
 pub fn healthy(cluster: &Cluster, workload: &str, replicas: u32) -> Result<(), String> {
     members_agree(cluster)?;
     placed(cluster, workload, replicas)?;

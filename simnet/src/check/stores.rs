@@ -1,12 +1,11 @@
-//! Each key of a store that replicas share is one register to all of them, whatever happens to the nodes that
-//! keep it: their calls are linearizable.
+//! Checks that operations on each key of a shared store are linearizable, whatever faults affect its voters.
 //!
-//! Voters are trusted: where a host lies or was cloned, nothing is promised.
+//! Voters are trusted, so runs with a malicious or cloned host are not checked.
 
 use super::{Checker, Observed};
 use crate::cluster::Cluster;
 
-/// See the [module](self).
+/// Checks that operations on shared stores are linearizable. See the [module](self).
 #[derive(Debug, Default)]
 pub struct Stores {
     has_clones: bool,
@@ -22,11 +21,11 @@ impl Checker for Stores {
     }
 
     fn observe(&mut self, cluster: &Cluster, host: usize, event: &Observed<'_>) -> Result<(), String> {
-        self.has_clones |= matches!(event, Observed::Started) && cluster.twin_of(host).is_some();
+        self.has_clones |= matches!(event, Observed::Started) && cluster.duplicate_of(host).is_some();
         Ok(())
     }
 
     fn at_end(&mut self, cluster: &Cluster) -> Result<(), String> {
-        if self.has_clones || !cluster.liars.is_empty() { Ok(()) } else { cluster.stores.check() }
+        if self.has_clones || !cluster.malicious_hosts.is_empty() { Ok(()) } else { cluster.stores.check() }
     }
 }

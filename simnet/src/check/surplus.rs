@@ -1,25 +1,26 @@
-//! Partial connectivity causes no duplicates. While the link graph is connected:
+//! Checks that partial connectivity causes no duplicate replicas. While the link graph is connected:
 //!
 //! - no live node is declared down;
-//! - no node starts a slot whose live holder it does not count;
+//! - no node starts a slot because it disregards the slot's live holder;
 //! - no slot runs on two hosts for longer than a handover takes.
 //!
 //! A relay crash, an address change or a broken link that leaves the graph connected gets no settling time.
-//! This checker watches only runs with paths.
+//! This checker observes only runs with paths.
 
 use super::{Checker, Observed};
 use crate::cluster::Cluster;
-use crate::cluster::network::paths::is_judged;
+use crate::cluster::network::paths::is_surplus_checked;
 use orbweave_core::{EventKind, Node, Output};
 use orbweave_model::{Mono, WorkloadName};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// A node that was really dead or frozen may be declared down until this long after it is back.
-const AFTER_RETURN: Duration = Duration::from_secs(30);
-/// In a handover the old instance drains for two seconds after its holder learns of the new one.
+/// Time after a crashed or frozen node returns during which it may still be declared down.
+const RETURN_GRACE: Duration = Duration::from_secs(30);
+/// Maximum time that a slot may run on two hosts. In a handover, the old instance drains for two seconds
+/// after its holder learns of the new one.
 const OVERLAP_MAX: Duration = Duration::from_secs(10);
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// A slot and two hosts that run it.
 type Duplicate = (WorkloadName, u32, usize, usize);
@@ -27,9 +28,9 @@ type Duplicate = (WorkloadName, u32, usize, usize);
 #[derive(Debug, Default)]
 pub(crate) struct Surplus {
     leaving: BTreeSet<usize>,
-    /// Since when each duplicate has run.
+    /// The time at which each duplicate was first seen.
     duplicates: BTreeMap<Duplicate, Mono>,
-    look_at: Mono,
+    next_check_at: Mono,
 }
 
 impl Checker for Surplus {
@@ -45,7 +46,7 @@ impl Checker for Surplus {
         match event {
             Observed::Leaving => drop(self.leaving.insert(host)),
             Observed::Started => drop(self.leaving.remove(&host)),
-            _ if !is_judged(cluster) => self.duplicates.clear(),
+            _ if !is_surplus_checked(cluster) => self.duplicates.clear(),
             _ if self.leaving.contains(&host) => {}
             Observed::Output(Output::Notify(event)) if event.kind == EventKind::MemberDown => {
                 let victim = event.about.and_then(|id| cluster.host_of(&id));
@@ -60,8 +61,8 @@ impl Checker for Surplus {
             Observed::Output(Output::Start(start)) => {
                 return self.check_start(cluster, host, &start.workload, start.slot);
             }
-            Observed::Settled if cluster.time >= self.look_at => {
-                self.look_at = cluster.time + LOOK_EVERY;
+            Observed::Settled if cluster.time >= self.next_check_at => {
+                self.next_check_at = cluster.time + CHECK_INTERVAL;
                 return self.check_duplicates(cluster);
             }
             _ => {}
@@ -72,9 +73,9 @@ impl Checker for Surplus {
 
 impl Surplus {
     fn is_live(&self, cluster: &Cluster, host: usize) -> bool {
-        let ran_for = cluster.ran_for(host);
+        let ran_for = cluster.uptime(host);
         // A host that has run since the start was never dead.
-        let is_settled = ran_for >= AFTER_RETURN || ran_for == cluster.time();
+        let is_settled = ran_for >= RETURN_GRACE || ran_for == cluster.time();
         is_settled && !self.leaving.contains(&host)
     }
 
@@ -86,18 +87,19 @@ impl Surplus {
         slot: u32,
     ) -> Result<(), String> {
         let (starter, Some(node)) = (&cluster.hosts[host], cluster.hosts[host].up()) else { return Ok(()) };
-        // A node that restarts resumes its own slots before it has met anybody.
+        // A restarted node resumes its own slots before it has contacted any peer.
         let is_resumed = starter.started.iter().any(|(_, n, s)| (n, *s) == (name, slot))
-            && cluster.ran_for(host) < AFTER_RETURN;
+            && cluster.uptime(host) < RETURN_GRACE;
         let replaced = cluster.on_land_of(0, &starter.options.zone).find(|(i, holder)| {
             holder.instances.values().any(|x| x.running && (&x.workload, x.slot) == (name, slot))
                 && self.is_live(cluster, *i)
                 && !node.counts(holder.id)
         });
         match replaced.filter(|_| !is_resumed) {
-            Some((_, holder)) => {
-                Err(format!("it starts {name}/{slot} in place of {}, which runs it", holder.name))
-            }
+            Some((_, holder)) => Err(format!(
+                "the node started {name}/{slot} in place of {}, which still runs it",
+                holder.name
+            )),
             None => Ok(()),
         }
     }
@@ -129,7 +131,8 @@ impl Surplus {
     }
 }
 
-/// A workload on each node numbers its slots in each zone. A deletion no longer shows whether it was one.
+/// Returns whether an apparent duplicate is two separate slots in different zones, as for a workload that
+/// runs on every node. Deleted workloads also qualify, because a deletion does not show their kind.
 fn has_slots_per_zone(cluster: &Cluster, (name, _, a, b): &Duplicate) -> bool {
     let is_on_each_node = |node: &Node| {
         node.workloads().iter().any(|w| w.name == *name && (w.spec.is_on_each_node() || w.spec.deleted))

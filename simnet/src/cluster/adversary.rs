@@ -1,99 +1,100 @@
 //! The [`Adversary`] trait, and the methods with which the cluster runs adversaries.
 
-use super::{Cluster, Due};
+use super::{Cluster, QueuedEvent};
 use crate::trace::Trace;
 use orbweave_core::Output;
 use orbweave_model::Mono;
 
-/// Somebody hostile. It acts when it asked to be woken, and may stand between the node
-/// of a host and its links.
+/// A simulated attacker. It acts at the times that it requests, and may intercept the outputs of a host's
+/// node before they reach the links.
 pub trait Adversary {
-    /// Its name, for reports.
+    /// Returns the adversary's name, for reports.
     fn name(&self) -> &'static str;
 
-    /// Acts: it may feed any host any input, as whoever reaches it on a link could. Gives
-    /// the time at which it wants to act again.
+    /// Performs one action, which may feed any host any input that could arrive over a link. Returns the time
+    /// of the next action, if any.
     fn act(&mut self, cluster: &mut Cluster) -> Option<Mono>;
 
-    /// What a node put out, before it is carried out: a member that lies sends something
-    /// else in its place, or nothing. Others leave it as it is.
+    /// Intercepts a node's output before it is executed, and returns the outputs to execute instead. A
+    /// Byzantine member may replace or drop it. The default passes it through.
     fn intercept(&mut self, _host: usize, output: Output) -> Vec<Output> {
         vec![output]
     }
 
-    /// Whether [`Adversary::intercept`] stands before this host.
+    /// Returns whether [`Adversary::intercept`] applies to this host's outputs.
     fn controls(&self, _host: usize) -> bool {
         false
     }
 }
 
 impl Cluster {
-    /// Sends all adversaries away, those that waited to act too. Hosts that lied go on as
-    /// the honest nodes that stand behind them.
+    /// Removes all adversaries, including those with a pending action. The hosts that they controlled
+    /// continue as honest nodes.
     pub fn dismiss_adversaries(&mut self) {
         self.adversaries.clear();
     }
 
-    /// Lets somebody hostile in, who acts for the first time now.
+    /// Adds an adversary and schedules its first action for the current time.
     pub fn admit_adversary(&mut self, adversary: Box<dyn Adversary>) {
-        self.liars.extend((0..self.hosts.len()).filter(|i| adversary.controls(*i)));
+        self.malicious_hosts.extend((0..self.hosts.len()).filter(|i| adversary.controls(*i)));
         self.adversaries.push(Some(adversary));
-        self.queues[0].put(self.time, Due::Adversary(self.adversaries.len() - 1));
+        self.queues[0].put(self.time, QueuedEvent::Adversary(self.adversaries.len() - 1));
     }
 
-    /// Everybody hostile goes. Gives the hosts that were under their control.
+    /// Removes all adversaries, and returns the hosts that they controlled.
     pub fn banish_adversaries(&mut self) -> Vec<usize> {
         let controlled = (0..self.hosts.len()).filter(|i| self.is_controlled(*i)).collect();
         self.adversaries.iter_mut().for_each(|adversary| *adversary = None);
         controlled
     }
 
-    pub(crate) fn wake_adversary(&mut self, which: usize) {
-        // It is out of its place while it acts on the cluster that holds it.
-        let Some(mut adversary) = self.adversaries.get_mut(which).and_then(Option::take) else { return };
+    pub(crate) fn wake_adversary(&mut self, index: usize) {
+        // Take the adversary out of the cluster, so that it can borrow the cluster mutably.
+        let Some(mut adversary) = self.adversaries.get_mut(index).and_then(Option::take) else { return };
         if let Some(next) = adversary.act(self) {
-            self.queues[0].put(next.max(self.time), Due::Adversary(which));
+            self.queues[0].put(next.max(self.time), QueuedEvent::Adversary(index));
         }
-        if let Some(place) = self.adversaries.get_mut(which) {
-            *place = Some(adversary);
+        if let Some(entry) = self.adversaries.get_mut(index) {
+            *entry = Some(adversary);
         }
     }
 
-    /// Carries an output out, as those who control its host let it, one after the other.
-    pub(crate) fn put_out(&mut self, i: usize, output: Output) {
+    /// Executes a node's output after passing it through each adversary that controls the host.
+    pub(crate) fn intercept_and_execute(&mut self, i: usize, output: Output) {
         if !self.is_controlled(i) {
-            return self.carry_out(i, output);
+            return self.apply_node_output(i, output);
         }
-        let honest = Trace::of(&output);
+        let honest = Trace::hash_output(&output);
         let mut outputs = vec![output];
         for adversary in self.adversaries.iter_mut().flatten().filter(|a| a.controls(i)) {
             outputs = outputs.into_iter().flat_map(|output| adversary.intercept(i, output)).collect();
         }
-        self.misdeeds += u64::from(!matches!(&outputs[..], [same] if Trace::of(same) == honest));
+        self.adversary_action_count +=
+            u64::from(!matches!(&outputs[..], [same] if Trace::hash_output(same) == honest));
         for output in outputs {
-            self.carry_out(i, output);
+            self.apply_node_output(i, output);
         }
     }
 
-    /// Carries out what somebody hostile sends from a host, beside what its node puts out.
-    pub(crate) fn smuggle(&mut self, i: usize, output: Output) {
-        self.misdeeds += 1;
-        self.carry_out(i, output);
+    /// Executes an output that an adversary sends from a host, in addition to the node's own outputs.
+    pub(crate) fn inject_output(&mut self, i: usize, output: Output) {
+        self.adversary_action_count += 1;
+        self.apply_node_output(i, output);
     }
 
-    /// How often somebody hostile sent something, or changed or held back what a node put out.
+    /// Returns how many times an adversary sent something, or altered or suppressed a node's output.
     pub fn misdeeds(&self) -> u64 {
-        self.misdeeds
+        self.adversary_action_count
     }
 
-    /// Whether nobody hostile is about.
+    /// Returns whether no adversary is active.
     pub fn is_honest(&self) -> bool {
         self.adversaries.iter().all(Option::is_none)
     }
 
-    /// Whether somebody hostile controls this host, or did, so that nothing it says is
-    /// held against the honest.
+    /// Returns whether an adversary controls or has controlled this host, so that checks do not blame honest
+    /// nodes for its outputs.
     pub fn is_controlled(&self, i: usize) -> bool {
-        self.liars.contains(&i)
+        self.malicious_hosts.contains(&i)
     }
 }

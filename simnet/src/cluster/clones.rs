@@ -1,33 +1,34 @@
-//! Clones: the disk image of a machine is copied, and a second process begins with its key and store.
+//! Simulates cloned machines: a disk image is copied, and a second process starts with the same key and
+//! database.
 //!
-//! A clone has a host of its own, and the id of its original, by which [`Cluster::host_of`] finds the
-//! original alone. As in production each peer has one link to that id: to whichever of the two came
-//! to it last. The one whose link another took over notices soon, and dials again.
+//! A clone runs on its own host but has its original's node id, for which [`Cluster::host_of`] always returns
+//! the original. As in production, each peer has one link per id, to whichever process connected last. The
+//! process whose link was replaced soon notices and redials.
 
 use super::Cluster;
-use super::event::Job;
+use super::event::HostEvent;
 use crate::host::HostOptions;
 use orbweave_model::NodeId;
 use orbweave_state::record::Record;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// How long a process waits for the link that takes the place of one which its peer closed:
-/// `SUPERSEDED_GRACE` of production.
-const GRACE: Duration = Duration::from_secs(2);
-/// What a goodbye takes.
-const CLOSES: Duration = Duration::from_millis(1);
+/// How long a process waits for a replacement after its peer closed a link. Matches `SUPERSEDED_GRACE` in
+/// production.
+const SUPERSEDED_GRACE: Duration = Duration::from_secs(2);
+/// Time for a graceful close to reach the peer.
+const CLOSE_DELAY: Duration = Duration::from_millis(1);
 
 impl Cluster {
-    /// The image of a host's disk is copied to one that is off, and starts there. Whether it did:
-    /// not while another clone of that host is up, nor on a host that was a member itself.
+    /// Copies the disk of host `i` to the stopped host `on` and starts it there. Returns `false` and does
+    /// nothing if another clone of `i` is running, or if `on` has been a member itself.
     pub fn clone_to(&mut self, i: usize, on: usize) -> bool {
         let (original, host) = (&self.hosts[i], &self.hosts[on]);
         let is_free = host.node.is_none() && (host.life == 0 || self.is_clone(on));
-        let is_there = original.life > 0 && !self.is_clone(i) && self.island_of[i] == self.island_of[on];
+        let is_cloneable = original.life > 0 && !self.is_clone(i) && self.island_of[i] == self.island_of[on];
         let is_scheduled = original.is_scheduled() || host.is_scheduled();
-        let is_alone = self.twin_of(i).is_none_or(|clone| self.hosts[clone].node.is_none());
-        if i == on || is_scheduled || !(is_free && is_there && is_alone) {
+        let has_no_running_clone = self.duplicate_of(i).is_none_or(|clone| self.hosts[clone].node.is_none());
+        if i == on || is_scheduled || !(is_free && is_cloneable && has_no_running_clone) {
             return false;
         }
         let options = HostOptions {
@@ -38,7 +39,7 @@ impl Cluster {
         };
         let (id, key, certificate) = (original.id, original.key.clone(), original.certificate.clone());
         let (disk, blobs, compiled) =
-            (original.disk.durable(), original.blobs.clone(), original.compiled.clone());
+            (original.disk.backup(), original.blobs.clone(), original.compiled.clone());
         let host = &mut self.hosts[on];
         (host.id, host.key, host.certificate, host.options) = (id, key, certificate, options);
         (host.disk, host.blobs, host.compiled) = (disk, blobs, compiled);
@@ -47,13 +48,13 @@ impl Cluster {
         true
     }
 
-    /// Whether a host has the key of another.
+    /// Returns whether a host uses another host's key.
     pub fn is_clone(&self, i: usize) -> bool {
         self.host_of(&self.hosts[i].id) != Some(i)
     }
 
-    /// The last clone of a host, or the original of a clone.
-    pub(crate) fn twin_of(&self, i: usize) -> Option<usize> {
+    /// Returns the latest clone of a host, or the original if the host is a clone.
+    pub(crate) fn duplicate_of(&self, i: usize) -> Option<usize> {
         if self.clones.is_empty() {
             return None;
         }
@@ -61,54 +62,63 @@ impl Cluster {
         if original == i { self.clones.get(&i).copied() } else { Some(original) }
     }
 
-    /// Whether a host and another with its key are up.
-    pub(crate) fn has_twin(&self, i: usize) -> bool {
+    /// Returns whether a host and another host with the same key are both running.
+    pub(crate) fn has_running_duplicate(&self, i: usize) -> bool {
         let is_on = |i: usize| self.hosts[i].node.is_some();
-        is_on(i) && self.twin_of(i).is_some_and(is_on)
+        is_on(i) && self.duplicate_of(i).is_some_and(is_on)
     }
 
-    /// Whether any two hosts of one key are up.
-    pub(crate) fn has_twins(&self) -> bool {
-        self.clones.keys().any(|original| self.has_twin(*original))
+    /// Returns whether any two hosts with the same key are running.
+    pub(crate) fn has_any_running_duplicate(&self) -> bool {
+        self.clones.keys().any(|original| self.has_running_duplicate(*original))
     }
 
-    /// Whether a host says a record itself: by its key.
-    pub(crate) fn says(&self, i: usize, record: &Record) -> bool {
+    /// Returns whether a record is authored by a host's key.
+    pub(crate) fn is_author(&self, i: usize, record: &Record) -> bool {
         record.id().author == self.hosts[i].id.into()
     }
 
-    /// The host that a peer is for another: the one to which it has its link.
-    pub(crate) fn peer_of(&self, i: usize, id: &NodeId) -> Option<usize> {
+    /// Resolves a node id from the view of host `i`: returns the clone if `i` has a link to it, and otherwise
+    /// the original.
+    pub(crate) fn resolve_peer(&self, i: usize, id: &NodeId) -> Option<usize> {
         let original = self.host_of(id)?;
         let clone = self.clones.get(&original).copied();
         Some(clone.filter(|clone| self.hosts[i].links.contains_key(&(*clone as u32))).unwrap_or(original))
     }
 
-    /// The host of this id that answers at one of these addresses, or would if it could.
-    pub(crate) fn found_at(&self, i: usize, id: &NodeId, addresses: &[SocketAddr]) -> Option<usize> {
+    /// Returns the host with this id that host `i` finds at one of `addresses`, preferring a reachable one.
+    pub(crate) fn resolve_dial_target(
+        &self,
+        i: usize,
+        id: &NodeId,
+        addresses: &[SocketAddr],
+    ) -> Option<usize> {
         let original = self.host_of(id)?;
         let Some(clone) = self.clones.get(&original).copied() else { return Some(original) };
-        let there = || [original, clone].into_iter().filter(|host| addresses.contains(&self.address(*host)));
-        there().find(|host| self.reachable(i, *host)).or_else(|| there().next())
+        let candidates =
+            || [original, clone].into_iter().filter(|host| addresses.contains(&self.address(*host)));
+        candidates().find(|host| self.reachable(i, *host)).or_else(|| candidates().next())
     }
 
-    /// A host is about to have a link to another: it gives up the one that it has to the same id.
-    pub(crate) fn supersede(&mut self, i: usize, peer: usize) {
-        let Some(twin) = self.twin_of(peer).filter(|twin| self.hosts[i].links.contains_key(&(*twin as u32)))
+    /// Closes the link from host `i` to another process with `peer`'s id, before `i` links to `peer`.
+    pub(crate) fn supersede_link(&mut self, i: usize, peer: usize) {
+        let Some(duplicate) = self
+            .duplicate_of(peer)
+            .filter(|duplicate| self.hosts[i].links.contains_key(&(*duplicate as u32)))
         else {
             return;
         };
-        self.unlink(i, twin);
-        self.later(twin, GRACE, Job::Closed { peer: i as u32 });
+        self.unlink(i, duplicate);
+        self.schedule_after(duplicate, SUPERSEDED_GRACE, HostEvent::LinkClosed { peer: i as u32 });
     }
 
-    /// Of two processes with one key one says that it has to end: so it does, and closes its links.
-    pub(crate) fn end_twin(&mut self, i: usize) {
+    /// Stops a host and closes its links if its node has detected that it is a duplicate and must exit.
+    pub(crate) fn exit_if_duplicate(&mut self, i: usize) {
         if self.hosts[i].node.as_ref().is_some_and(|node| node.twin().is_some()) {
             let peers: Vec<u32> = self.hosts[i].links.keys().copied().collect();
             self.kill(i);
             for peer in peers {
-                self.later(peer as usize, CLOSES, Job::Closed { peer: i as u32 });
+                self.schedule_after(peer as usize, CLOSE_DELAY, HostEvent::LinkClosed { peer: i as u32 });
             }
         }
     }

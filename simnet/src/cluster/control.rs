@@ -1,8 +1,8 @@
-//! What a test does to a cluster: start, kill, freeze, cut, heal, submit.
+//! Operations that tests perform on a cluster: start, kill, freeze, cut, heal and submit.
 
-use super::event::Job;
+use super::event::HostEvent;
 use super::observe::Observed;
-use super::{Cluster, Due, luck};
+use super::{Cluster, QueuedEvent, luck};
 use crate::host::Host;
 use crate::link::Weather;
 use orbweave_core::io::CommandId;
@@ -17,46 +17,47 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// Others that a host hears of when it starts: a ticket names about as many.
-const DISCOVERED: usize = 3;
+/// Number of peers that a host discovers when it starts. A ticket lists about as many.
+const DISCOVERED_PEERS: usize = 3;
 
 impl Cluster {
-    /// Starts a host that is off, and tells it of the first host of its zone.
+    /// Starts a stopped host and gives it the address of the first host in its zone.
     pub fn join(&mut self, i: usize) {
         self.start(i);
         if self.hosts[i].is_scheduled() {
-            // Stations call it.
+            // Ground stations dial a satellite.
             return;
         }
-        let (island, zone) = (self.first_of(self.island_of[i], None), self.first_of_zone(i));
+        let (island, zone) = (self.first_ground_host(self.island_of[i], None), self.first_of_zone(i));
         for first in zone.into_iter().chain(island.filter(|_| zone == Some(i))) {
             self.introduce(i, first);
         }
         self.introduce_seeds(i);
     }
 
-    /// Starts a host that is off, from what its disk holds.
+    /// Starts a stopped host from the state on its disk.
     pub fn start(&mut self, i: usize) {
         if self.hosts[i].node.is_some() {
             return;
         }
         let address = self.address(i);
         let (time, gossip) = (self.time, self.faults.gossip.is_some());
-        // The first node of each zone lets others in, and renews their certificates.
+        // The first node of each zone admits other nodes and renews their certificates.
         let first = self.first_of_zone(i) == self.host_of(&self.hosts[i].id);
-        // Peers tell streams of one id apart by its lives.
-        let twin = self.twin_of(i).map_or(0, |twin| self.hosts[twin].life);
+        // Peers distinguish the streams of one node id by incarnation.
+        let duplicate_incarnation =
+            self.duplicate_of(i).map_or(0, |duplicate_incarnation| self.hosts[duplicate_incarnation].life);
         let host = &mut self.hosts[i];
-        host.life = host.life.max(twin) + 1;
-        let life = u64::from(host.life);
-        // A process counts from its own start.
-        (host.booted, host.armed) = (time, None);
+        host.life = host.life.max(duplicate_incarnation) + 1;
+        let incarnation = u64::from(host.life);
+        // The monotonic clock counts from the start of the process.
+        (host.booted_at, host.timer_deadline) = (time, None);
         let config = NodeConfig {
             key: host.key.clone(),
             genesis: self.world.genesis.clone(),
             certificate: host.certificate.clone(),
             admission: first.then(|| self.world.admission_key()),
-            seed: self.dice.child(luck::NODES).child(i as u64).child(life).seed(),
+            seed: self.dice.child(luck::NODES).child(i as u64).child(incarnation).seed(),
             zone: host.options.zone.clone(),
             labels: host.options.labels.clone(),
             capacity: host.options.capacity,
@@ -68,29 +69,29 @@ impl Cluster {
             speaks: if host.options.previous_version { WireVersion::Previous } else { WireVersion::Current },
             gossip,
             timing: Timing::default(),
-            check: self.check.clone(),
+            check: self.signature_cache.clone(),
         };
         let node = Node::new(config, host.disk.restored(), host.now(time));
-        host.node = Some(node.expect("a host whose papers are in order"));
+        host.node = Some(node.expect("the host's genesis document and certificate are valid"));
         self.open_endpoint(i);
         self.start_data_client(i);
         self.observe(i, &Observed::Started);
-        self.drain(i);
+        self.drain_outputs(i);
     }
 
-    /// The power of a host goes, in the middle of whatever it does.
+    /// Cuts a host's power without warning.
     pub fn kill(&mut self, i: usize) {
         self.lose_power(i);
     }
 
-    /// The same; whether something was lost that it had written and that was not durable.
+    /// Cuts a host's power, and returns whether any write that was not yet durable was lost.
     pub(crate) fn lose_power(&mut self, i: usize) -> bool {
         let host = &mut self.hosts[i];
         let survive = host.dice.below(host.disk.pending() as u64 + 1);
         let survive = if host.disk_full { 0 } else { survive };
         let loses = survive < host.disk.pending() as u64;
         for _ in 0..survive {
-            // The disk was done, and nobody was told.
+            // The write completed, but the node was not notified.
             self.sync_disk(i);
         }
         self.observe(i, &Observed::Killed);
@@ -100,22 +101,21 @@ impl Cluster {
         host.disk.crash();
         host.instances.clear();
         host.lots.clear();
-        host.shared.clear();
+        host.shared_blobs.clear();
         host.backlog.clear();
-        self.lose_transfers(i);
+        self.abort_transfers(i);
         self.lose_links(i);
         loses
     }
 
-    /// Starts a host that is off, and lets it discover others that are up, as tickets,
-    /// mDNS and the like do in production.
+    /// Starts a stopped host and lets it discover running hosts, as tickets and mDNS do in production.
     pub fn boot(&mut self, i: usize) {
         self.start(i);
         self.discover(i);
         self.introduce_seeds(i);
     }
 
-    /// A host hears of a few others that are up.
+    /// Gives a host the addresses of a few running hosts.
     pub fn discover(&mut self, i: usize) {
         if self.hosts[i].is_scheduled() {
             return;
@@ -124,27 +124,27 @@ impl Cluster {
         let mut others: Vec<usize> = others.collect();
         self.hosts[i].dice.shuffle(&mut others);
         let is_near = |other: &&usize| self.hosts[**other].options.zone == self.hosts[i].options.zone;
-        let near: Vec<usize> = others.iter().filter(is_near).copied().take(DISCOVERED).collect();
+        let near: Vec<usize> = others.iter().filter(is_near).copied().take(DISCOVERED_PEERS).collect();
         let far = others.iter().find(|other| !is_near(other)).copied();
         for other in near.into_iter().chain(far) {
             self.introduce(i, other);
         }
     }
 
-    /// As [`Cluster::kill`], then starts it again after a while.
+    /// Kills a host as [`Cluster::kill`] does, runs the cluster for `after`, and starts the host again.
     pub fn restart(&mut self, i: usize, after: Duration) {
         self.kill(i);
         self.run(after);
         self.start(i);
     }
 
-    /// A host stands still (SIGSTOP): nothing is lost, and nothing moves.
+    /// Suspends a host, like SIGSTOP. It loses no state and makes no progress.
     pub fn freeze(&mut self, i: usize) {
         self.hosts[i].frozen = true;
         self.observe(i, &Observed::Frozen);
     }
 
-    /// A frozen host goes on, with all that arrived meanwhile.
+    /// Resumes a frozen host and delivers the inputs that arrived in the meantime.
     pub fn thaw(&mut self, i: usize) {
         self.hosts[i].frozen = false;
         self.observe(i, &Observed::Thawed);
@@ -153,33 +153,37 @@ impl Cluster {
         }
         self.publish_addresses(i);
         self.arm_endpoint(i);
-        self.arm(i);
+        self.arm_timer(i);
     }
 
-    /// Nothing passes from one host to another; the other direction is left alone. Cuts
-    /// add up: as many mends undo them.
+    /// Blocks traffic from one host to another, in that direction only. Cuts are counted: each needs its own
+    /// call to [`Cluster::mend`].
     pub fn cut(&mut self, from: usize, to: usize) {
         let before = self.links.is_cut(from as u32, to as u32);
         self.links.cut(from as u32, to as u32);
-        self.review_graph_soon();
+        self.invalidate_graph();
         if before {
             return;
         }
         for (i, peer) in [(from, to as u32), (to, from as u32)] {
-            if let Some(&life) = self.hosts[i].links.get(&peer) {
-                self.later(i, self.faults.notice_after, Job::Silent { peer, life });
+            if let Some(&incarnation) = self.hosts[i].links.get(&peer) {
+                self.schedule_after(
+                    i,
+                    self.faults.notice_after,
+                    HostEvent::LinkTimeout { peer, incarnation },
+                );
             }
         }
     }
 
-    /// Takes one cut from one host to another away; messages pass again after the last.
+    /// Removes one cut from one host to another. Traffic resumes when the last cut is removed.
     pub fn mend(&mut self, from: usize, to: usize) {
         let queue = &mut self.queues[self.island_of[to]];
-        let again = |at, parcel| queue.put(at, Due::Arrival(parcel));
+        let again = |at, parcel| queue.put(at, QueuedEvent::Arrival(parcel));
         self.links.mend(self.time, from as u32, to as u32, again);
     }
 
-    /// Cuts every link between these hosts and all others.
+    /// Cuts every link between the hosts in `side` and all other hosts.
     pub fn partition(&mut self, side: &[usize]) {
         for a in 0..self.hosts.len() {
             for b in 0..self.hosts.len() {
@@ -190,27 +194,29 @@ impl Cluster {
         }
     }
 
-    /// Mends every link.
+    /// Removes all cuts.
     pub fn heal(&mut self) {
         let (queues, island_of) = (&mut self.queues, &self.island_of);
         self.links.mend_all(self.time, |at, parcel| {
-            queues[island_of[parcel.to as usize]].put(at, Due::Arrival(parcel));
+            queues[island_of[parcel.to as usize]].put(at, QueuedEvent::Arrival(parcel));
         });
     }
 
-    /// What goes wrong on every link from now on, beyond its model.
+    /// Sets the loss, duplication and reordering that apply to every link in addition to its model.
     pub fn set_weather(&mut self, weather: Weather) {
         self.faults.weather = weather;
         self.links.weather = weather;
     }
 
-    /// What a host runs of a workload ends by itself; of all workloads if none is named.
+    /// Makes a host's running instances of a workload fail, or those of all workloads if `workload` is
+    /// `None`.
     pub fn fail_instances<'a>(&mut self, i: usize, workload: impl Into<Option<&'a str>>) {
         self.disturb();
         let workload = workload.into();
-        let meant = |x: &crate::Instance| x.running && workload.is_none_or(|w| w == x.workload.as_str());
+        let is_selected =
+            |x: &crate::Instance| x.running && workload.is_none_or(|w| w == x.workload.as_str());
         let all = self.hosts[i].instances.iter();
-        let mine: Vec<_> = all.filter(|(_, x)| meant(x)).map(|(id, _)| *id).collect();
+        let mine: Vec<_> = all.filter(|(_, x)| is_selected(x)).map(|(id, _)| *id).collect();
         for instance in mine {
             self.hosts[i].instances.remove(&instance);
             let event = ExecutorEvent::Failed { reason: "it ended by itself".into() };
@@ -218,27 +224,27 @@ impl Cluster {
         }
     }
 
-    /// Tells a host where another is.
+    /// Gives host `i` the address of host `other`.
     pub fn introduce(&mut self, i: usize, other: usize) {
         if i != other {
             let (peer, address) = (self.hosts[other].id, self.address(other));
-            self.note_address(i, other, address);
+            self.learn_address(i, other, address);
             self.feed(i, Input::Found { peer, addresses: vec![address] });
         }
     }
 
-    /// A workload that any node may hold.
+    /// Returns a workload specification that can run on any node.
     pub fn spec(&self, name: &str, replicas: u32) -> WorkloadSpec {
         self.world.spec(name, replicas)
     }
 
-    /// Hands a workload in at a host, where its component is from then on; gives the
-    /// number under which [`Host::replies`] has the answer.
+    /// Submits a workload to a host and stores its component there. Returns the command id under which the
+    /// response appears in [`Host::replies`].
     pub fn submit(&mut self, i: usize, name: &str, spec: &WorkloadSpec) -> u64 {
         self.submit_with(i, name, spec, &WorkloadOptions::default())
     }
 
-    /// The same for one that says more.
+    /// Like [`Cluster::submit`], with additional workload options.
     pub fn submit_with(
         &mut self,
         i: usize,
@@ -248,91 +254,92 @@ impl Cluster {
     ) -> u64 {
         let mut spec = spec.clone();
         spec.origin = Some(self.hosts[i].id);
-        if let Ok(release) = Release::read(&spec.release, &*self.check) {
+        if let Ok(release) = Release::read(&spec.release, &*self.signature_cache) {
             self.hosts[i].blobs.insert(release.blake3);
         }
         let record = self.world.record_with(name, &spec, options, self.wall());
         self.submit_record(i, record)
     }
 
-    /// A job of so many tasks, with these hosts as its stewards.
-    pub fn job(&self, tasks: u32, lot: u32, stewards: &[usize]) -> JobSpec {
-        self.world.job(tasks, lot, stewards.iter().map(|&i| self.hosts[i].id).collect())
+    /// Returns a job specification with `tasks` tasks in batches of `batch_size`, and the given hosts as its
+    /// coordinators.
+    pub fn job(&self, tasks: u32, batch_size: u32, coordinators: &[usize]) -> JobSpec {
+        self.world.job(tasks, batch_size, coordinators.iter().map(|&i| self.hosts[i].id).collect())
     }
 
-    /// A job, as the ticket of one that reads what it writes names it.
+    /// Returns a reference to a job, for use in the ticket of another job that reads its output.
     pub fn source(&self, name: &str, spec: &JobSpec) -> Option<Source> {
         self.world.source(name, spec)
     }
 
-    /// Hands a job in at a host, where its component is from then on.
+    /// Submits a job to a host and stores its component there. Returns the command id.
     pub fn submit_job(&mut self, i: usize, name: &str, spec: &JobSpec) -> u64 {
-        if let Ok(release) = Release::read(&spec.release, &*self.check) {
+        if let Ok(release) = Release::read(&spec.release, &*self.signature_cache) {
             self.hosts[i].blobs.insert(release.blake3);
         }
         let ticket = self.world.job_ticket(name, spec, self.wall());
         self.submit_record(i, ticket)
     }
 
-    /// Hands a signed record in at a host.
+    /// Submits a signed record to a host. Returns the command id.
     pub fn submit_record(&mut self, i: usize, record: Vec<u8>) -> u64 {
-        self.commands += 1;
-        self.observe(i, &Observed::Submitted { command: self.commands, record: &record });
-        self.hosts[i].submitted.insert(self.commands, record.clone());
-        self.feed(i, Input::Submit { id: CommandId(self.commands), bytes: record });
-        self.commands
+        self.last_command_id += 1;
+        self.observe(i, &Observed::Submitted { command: self.last_command_id, record: &record });
+        self.hosts[i].submitted.insert(self.last_command_id, record.clone());
+        self.feed(i, Input::Submit { id: CommandId(self.last_command_id), bytes: record });
+        self.last_command_id
     }
 
-    /// Puts a record on a host's disk, as its node of another version would have.
+    /// Writes a record directly to a host's disk, as if a node of another version had stored it.
     pub fn plant(&mut self, i: usize, record: &[u8]) {
         if let Some(read) = self.read(record) {
-            self.hosts[i].disk.plant(orbweave_model::wire::encode(read.id()), record.into());
+            self.hosts[i].disk.insert_durable(orbweave_model::wire::encode(read.id()), record.into());
         }
     }
 
-    /// True wall time.
+    /// Returns the true wall-clock time.
     pub fn wall(&self) -> Wall {
         crate::world::BEGIN + self.time()
     }
 
-    /// Hosts whose node lives and moves.
+    /// Returns the hosts that are running and not frozen.
     pub fn up(&self) -> impl Iterator<Item = (usize, &Host)> {
         self.hosts.iter().enumerate().filter(|(_, host)| host.is_up())
     }
 
-    /// Whether a host is on scheduled links.
+    /// Returns whether a host is on scheduled links.
     pub fn is_satellite(&self, i: usize) -> bool {
         self.hosts[i].is_scheduled()
     }
 
-    /// How many islands there are: meshes side by side that know nothing of one another.
+    /// Returns the number of islands. An island is an independent mesh with no connection to the others.
     pub fn islands(&self) -> usize {
         self.islands.len()
     }
 
-    /// Hosts of an island whose node lives and moves.
+    /// Returns the hosts of an island that are running and not frozen.
     pub fn up_in(&self, island: usize) -> impl Iterator<Item = (usize, &Host)> {
         let hosts = self.islands[island].iter().map(|i| (*i, &self.hosts[*i]));
         hosts.filter(|(_, host)| host.is_up())
     }
 
-    /// Those of them that are no satellites.
+    /// Returns the ground hosts (not satellites) of an island that are running and not frozen.
     pub fn on_land_in(&self, island: usize) -> impl Iterator<Item = (usize, &Host)> {
         self.up_in(island).filter(|(_, host)| !host.is_scheduled())
     }
 
-    /// The names of an island's zones.
+    /// Returns the names of an island's zones.
     pub fn zones_in(&self, island: usize) -> BTreeSet<&str> {
         self.islands[island].iter().map(|i| self.hosts[*i].options.zone.as_str()).collect()
     }
 
-    /// Hosts of one zone of an island that are no satellites and whose node lives and moves.
+    /// Returns the ground hosts (not satellites) in one zone of an island that are running and not frozen.
     pub fn on_land_of<'a>(&'a self, island: usize, zone: &'a str) -> impl Iterator<Item = (usize, &'a Host)> {
         self.on_land_in(island).filter(move |(_, host)| host.options.zone == zone)
     }
 
-    /// The first host of an island, or of one zone of it, that is no satellite.
-    fn first_of(&self, island: usize, zone: Option<&str>) -> Option<usize> {
+    /// Returns the first ground host of an island, or of one of its zones.
+    fn first_ground_host(&self, island: usize, zone: Option<&str>) -> Option<usize> {
         let first = |i: &usize| {
             let host = &self.hosts[*i];
             !host.is_scheduled() && zone.is_none_or(|zone| host.options.zone == zone)
@@ -340,9 +347,9 @@ impl Cluster {
         self.islands[island].iter().copied().find(first)
     }
 
-    /// The first host of a host's zone.
+    /// Returns the first ground host in the zone of host `i`.
     pub(crate) fn first_of_zone(&self, i: usize) -> Option<usize> {
-        self.first_of(self.island_of[i], Some(&self.hosts[i].options.zone))
+        self.first_ground_host(self.island_of[i], Some(&self.hosts[i].options.zone))
     }
 
     pub(crate) fn address(&self, i: usize) -> SocketAddr {

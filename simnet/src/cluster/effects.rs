@@ -1,9 +1,9 @@
-//! What instances of exclusive work do to their data: each counts, again and again, and no
-//! number may come twice, nor one that is lower than what was acknowledged before it was asked
-//! for. So it shows whether an effect of a holder counts that lost its slot.
+//! Checks the writes of exclusive work. Each instance repeatedly increments a counter. No value may be
+//! returned twice, or be lower than one acknowledged before the increment was requested. This detects writes
+//! that take effect after their holder has lost its slot.
 
 use super::Cluster;
-use super::event::Job;
+use super::event::HostEvent;
 use orbweave_core::Input;
 use orbweave_core::io::CommandId;
 use orbweave_core::vault::{Operation, Outcome};
@@ -11,58 +11,59 @@ use orbweave_model::{InstanceId, WorkloadName};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// Between two counts of an instance.
-const EVERY: Duration = Duration::from_millis(400);
-/// An instance that waits for the answers to so many counts, ten seconds, cannot reach its data.
-const UNANSWERED_MAX: usize = 25;
-/// What is counted.
-const KEY: &str = "count";
-/// The name under which a number is reported that should not be.
-const NAME: &str = "effects";
+/// Interval between two increments by an instance.
+const INCREMENT_INTERVAL: Duration = Duration::from_millis(400);
+/// Number of outstanding increments (ten seconds' worth) above which an instance is considered unable to
+/// reach its data.
+const PENDING_INCREMENTS_MAX: usize = 25;
+/// Key of the counter.
+const COUNTER_KEY: &str = "count";
+/// Checker name under which invalid counter values are reported.
+const CHECKER_NAME: &str = "effects";
 
 type Slot = (WorkloadName, u32);
 
-/// The numbers that were acknowledged.
+/// The requested and acknowledged counter increments of exclusive work.
 #[derive(Debug, Default)]
 pub(crate) struct Effects {
-    /// What was asked for: by which instance of which host, and the highest number of that slot at
-    /// that time.
-    asked: BTreeMap<u64, ((usize, InstanceId), Slot, u64)>,
+    /// Outstanding increments by command id: the host and instance, the slot, and the slot's highest
+    /// acknowledged value at the time of the request.
+    pending: BTreeMap<u64, ((usize, InstanceId), Slot, u64)>,
     highest: BTreeMap<Slot, u64>,
-    numbers: BTreeSet<(Slot, u64)>,
-    /// How often an instance was told no.
-    refusals: u64,
-    /// Instances that were told no last, by host, and why.
-    refused: BTreeMap<(usize, InstanceId), String>,
+    acknowledged_values: BTreeSet<(Slot, u64)>,
+    /// Number of increments that returned an error.
+    error_count: u64,
+    /// The error of each instance whose last increment failed, by host and instance.
+    last_errors: BTreeMap<(usize, InstanceId), String>,
 }
 
 impl Effects {
-    /// How often a slot counted.
-    pub fn counted(&self, workload: &str) -> u64 {
+    /// Returns the sum of the counters of a workload's slots.
+    pub fn counter_total(&self, workload: &str) -> u64 {
         self.highest.iter().filter(|((name, _), _)| name.as_str() == workload).map(|(_, n)| *n).sum()
     }
 }
 
 impl Cluster {
-    /// How often the instances of exclusive work have counted, as far as they were told.
+    /// Returns the sum of the highest acknowledged counter values over the slots of an exclusive workload.
     pub fn counted(&self, workload: &str) -> u64 {
-        self.effects.counted(workload)
+        self.effects.counter_total(workload)
     }
 
-    /// How often an instance of exclusive work was told that it did not count, or may have.
+    /// Returns the number of increments by exclusive work that failed or had an indeterminate outcome.
     pub fn refused_counts(&self) -> u64 {
-        self.effects.refusals
+        self.effects.error_count
     }
 
-    /// What of all that runs cannot reach its data.
-    pub(crate) fn reaches_data(&self) -> Result<(), String> {
+    /// Checks that every running instance of exclusive work can reach its data.
+    pub(crate) fn check_exclusive_data_reachable(&self) -> Result<(), String> {
         for (i, host) in self.up() {
             for (id, instance) in &host.instances {
-                let why = self.effects.refused.get(&(i, *id)).map(String::as_str);
-                let waits = |(host, of): (usize, InstanceId)| (host, of) == (i, *id);
-                let waiting = || self.effects.asked.values().filter(|asked| waits(asked.0)).count();
-                let is_silent = instance.exclusive && waiting() > UNANSWERED_MAX;
-                if let Some(why) = why.or(is_silent.then_some("nobody answers")) {
+                let why = self.effects.last_errors.get(&(i, *id)).map(String::as_str);
+                let waits = |(host, requester): (usize, InstanceId)| (host, requester) == (i, *id);
+                let waiting = || self.effects.pending.values().filter(|request| waits(request.0)).count();
+                let is_silent = instance.exclusive && waiting() > PENDING_INCREMENTS_MAX;
+                if let Some(why) = why.or(is_silent.then_some("its requests get no response")) {
                     let (name, slot) = (&instance.workload, instance.slot);
                     return Err(format!("{name}/{slot} on {} cannot reach its data: {why}", host.name));
                 }
@@ -71,40 +72,48 @@ impl Cluster {
         Ok(())
     }
 
-    /// An instance counts, and will again, as long as it is there.
-    pub(crate) fn count(&mut self, i: usize, instance: InstanceId) {
+    /// Increments an instance's counter and schedules the next increment, if the instance still exists.
+    pub(crate) fn increment_counter(&mut self, i: usize, instance: InstanceId) {
         let Some(running) = self.hosts[i].instances.get(&instance) else { return };
         let slot = (running.workload.clone(), running.slot);
-        self.commands += 1;
+        self.last_command_id += 1;
         let highest = self.effects.highest.get(&slot).copied().unwrap_or(0);
-        self.effects.asked.insert(self.commands, ((i, instance), slot.clone(), highest));
-        let id = CommandId(self.commands);
-        let operation = Operation::Add(KEY.to_owned(), 1);
+        self.effects.pending.insert(self.last_command_id, ((i, instance), slot.clone(), highest));
+        let id = CommandId(self.last_command_id);
+        let operation = Operation::Add(COUNTER_KEY.to_owned(), 1);
         self.feed(i, Input::Vault { id, workload: slot.0, slot: slot.1, operation });
-        self.later(i, EVERY, Job::Counts(instance));
+        self.schedule_after(i, INCREMENT_INTERVAL, HostEvent::IncrementCounter(instance));
     }
 
-    pub(crate) fn vault_answered(&mut self, i: usize, id: CommandId, result: Result<Outcome, String>) {
-        let Some(((_, instance), slot, floor)) = self.effects.asked.remove(&id.0) else { return };
+    pub(crate) fn on_slot_store_response(
+        &mut self,
+        i: usize,
+        id: CommandId,
+        result: Result<Outcome, String>,
+    ) {
+        let Some(((_, instance), slot, floor)) = self.effects.pending.remove(&id.0) else { return };
         let number = match result {
             Ok(Outcome::Number(number)) => number,
             Ok(_) => return,
             Err(why) => {
-                self.effects.refusals += 1;
-                self.effects.refused.insert((i, instance), why);
+                self.effects.error_count += 1;
+                self.effects.last_errors.insert((i, instance), why);
                 return;
             }
         };
-        self.effects.refused.remove(&(i, instance));
-        let is_new = self.effects.numbers.insert((slot.clone(), number));
+        self.effects.last_errors.remove(&(i, instance));
+        let is_new = self.effects.acknowledged_values.insert((slot.clone(), number));
         let highest = self.effects.highest.entry(slot.clone()).or_insert(0);
         *highest = number.max(*highest);
         if !is_new || number <= floor {
             let (name, slot) = slot;
-            self.broken(
+            self.report_violation(
                 Some(i),
-                NAME,
-                format!("{name}/{slot} counted {number}, after {floor} was acknowledged"),
+                CHECKER_NAME,
+                format!(
+                    "the counter of {name}/{slot} returned {number}, a duplicate or stale value, after \
+                     {floor} was acknowledged"
+                ),
             );
         }
     }

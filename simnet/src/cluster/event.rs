@@ -7,57 +7,59 @@ use orbweave_core::messages::{DeliveryId, MessageId};
 use orbweave_core::register::StoreOutcome;
 use orbweave_model::{Hash, InstanceId, WorkloadName};
 
-/// What happens on a host by itself, later.
+/// A delayed event on a host.
 #[derive(Debug)]
-pub(crate) enum Job {
-    /// A transaction is over.
+pub(crate) enum HostEvent {
+    /// A disk transaction has finished.
     Synced,
     Fetched(Hash, Result<(), String>),
     Compiled(Hash),
     Executed(InstanceId, ExecutorEvent),
-    /// An instance of exclusive work counts.
-    Counts(InstanceId),
-    /// An instance uses the store that it shares with others.
-    UsesStore(InstanceId),
-    /// A step of its client of stored data.
-    Data(Box<Step>),
-    /// An instance is done with a message.
-    Handled(Box<Handling>),
-    /// A lot of a job ended.
-    Ran((WorkloadName, u32), Result<LotOutput, String>),
+    /// An instance of exclusive work increments its counter.
+    IncrementCounter(InstanceId),
+    /// An instance performs an operation on its shared store.
+    UseStore(InstanceId),
+    /// A step of the host's client for stored data.
+    Data(Box<DataStep>),
+    /// An instance has finished handling a message.
+    MessageHandled(Box<PendingDelivery>),
+    /// A batch of a job has finished.
+    BatchFinished((WorkloadName, u32), Result<LotOutput, String>),
     Linked {
         peer: u32,
     },
-    /// The link to that life of the peer is down, unless it answered meanwhile.
-    Silent {
+    /// The link to this incarnation of the peer times out, unless the peer has responded since.
+    LinkTimeout {
         peer: u32,
-        life: u32,
+        incarnation: u32,
     },
-    /// A peer closed its end of the link, unless there is another by now.
-    Closed {
+    /// A peer closed its end of the link. Ignored if a new link has been established since.
+    LinkClosed {
         peer: u32,
     },
     StreamFailed(SyncId),
-    /// The timer of its transport, in a run with paths.
-    Endpoint,
-    /// A peer answered with a new certificate.
+    /// The timer of the host's transport, in a run with paths.
+    EndpointTimer,
+    /// A peer responded with a renewed certificate.
     Certified(Vec<u8>),
 }
 
-/// Something that a host does later.
+/// A scheduled action of a host's storage client.
 #[derive(Debug)]
-pub(crate) enum Step {
+pub(crate) enum DataStep {
     Operate,
     Sweep,
-    Answered(u64, Answer),
-    /// An upload has reached another host, in this incarnation. None if the transfer failed to start.
+    Responded(u64, Answer),
+    /// A transfer of an upload to host `to` has ended. `incarnation` is that host's incarnation at the start,
+    /// or `None` if the transfer failed to start.
     Sent {
         upload: u64,
         to: usize,
-        life: Option<u32>,
+        incarnation: Option<u32>,
     },
     Commit(u64),
-    /// A download from a host in this incarnation ends. `fetch` is the core's request, if it made one.
+    /// A download has ended. `from` is the source host and its incarnation; `fetch` is the id of the core's
+    /// request, if it made one.
     Downloaded {
         workload: WorkloadName,
         upload: u64,
@@ -65,15 +67,15 @@ pub(crate) enum Step {
         fetch: Option<u64>,
     },
     Fetched(u64, FetchOutcome),
-    /// An upload that the index no longer names is deleted.
+    /// Deletes an upload that the index does not reference.
     Discard(WorkloadName, u64),
 }
 
 pub(crate) type Answer = Result<StoreOutcome, StoreError>;
 
-/// An instance that is at a message.
+/// A delivery that an instance is currently handling.
 #[derive(Debug)]
-pub(crate) struct Handling {
+pub(crate) struct PendingDelivery {
     pub id: DeliveryId,
     pub instance: InstanceId,
     pub message: MessageId,

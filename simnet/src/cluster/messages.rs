@@ -1,8 +1,8 @@
-//! What instances publish and what they make of the messages that they get: a few are refused, most are taken a
-//! moment later. Who took what is written down here, outside the nodes.
+//! Simulates instances that publish and handle messages. A few deliveries are rejected; most are accepted
+//! after a short delay. Deliveries are recorded independently of the nodes.
 
 use super::Cluster;
-use super::event::{Handling, Job};
+use super::event::{HostEvent, PendingDelivery};
 use orbweave_core::Input;
 use orbweave_core::io::CommandId;
 use orbweave_core::messages::{Delivery, MessageId, MessageOutput, Publication};
@@ -10,117 +10,127 @@ use orbweave_model::{Mono, WorkloadName};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// How long an instance is at a message, at least and at most.
-const HANDLES: (Duration, Duration) = (Duration::from_micros(200), Duration::from_millis(5));
-/// Messages of a million that an instance refuses.
+/// Minimum and maximum time that an instance takes to handle a message.
+const HANDLING_TIME: (Duration, Duration) = (Duration::from_micros(200), Duration::from_millis(5));
+/// Share of deliveries that an instance rejects, in parts per million.
 const REFUSED_PPM: u32 = 20_000;
 
-/// All messages of a run.
+/// The log of all workload messages in a run.
 #[derive(Debug, Default)]
-pub(crate) struct Mail {
-    /// What was published, by its command, where and when.
-    sent: BTreeMap<u64, Sent>,
-    /// What was acknowledged.
+pub(crate) struct MessageLog {
+    /// Published messages, by command id.
+    published: BTreeMap<u64, PublishedMessage>,
+    /// The command id of each acknowledged message.
     acknowledged: BTreeMap<MessageId, u64>,
-    /// When the first instance of a workload took a message.
-    taken: BTreeMap<(MessageId, WorkloadName), Mono>,
-    /// What each host sent on land for the sake of messages.
-    carried: BTreeMap<usize, u64>,
+    /// When each workload first accepted each message.
+    delivered_at: BTreeMap<(MessageId, WorkloadName), Mono>,
+    /// Bytes of workload traffic that each host sent over ground links.
+    workload_bytes: BTreeMap<usize, u64>,
 }
 
-/// Something that an instance published.
+/// A message that an instance published, with its host and time.
 #[derive(Debug, Clone)]
-pub(crate) struct Sent {
+pub(crate) struct PublishedMessage {
     pub host: usize,
     pub at: Mono,
     pub publication: Publication,
 }
 
-impl Mail {
-    /// Every message that was acknowledged.
-    pub fn acknowledged(&self) -> impl Iterator<Item = (MessageId, &Sent)> {
-        self.acknowledged.iter().filter_map(|(id, command)| Some((*id, self.sent.get(command)?)))
+impl MessageLog {
+    /// Returns all acknowledged messages.
+    pub fn acknowledged(&self) -> impl Iterator<Item = (MessageId, &PublishedMessage)> {
+        self.acknowledged.iter().filter_map(|(id, command)| Some((*id, self.published.get(command)?)))
     }
 
-    /// What was published with this body.
-    pub fn of_body(&self, body: &[u8]) -> Option<&Sent> {
+    /// Returns the published message with this body.
+    pub fn find_by_body(&self, body: &[u8]) -> Option<&PublishedMessage> {
         let command = u64::from_le_bytes(*body.first_chunk()?);
-        self.sent.get(&command).filter(|sent| sent.publication.body == body)
+        self.published.get(&command).filter(|sent| sent.publication.body == body)
     }
 
-    /// Whether an instance of a workload took a message.
-    pub fn is_taken(&self, message: MessageId, workload: &WorkloadName) -> bool {
-        self.taken.contains_key(&(message, workload.clone()))
+    /// Returns whether an instance of a workload has accepted a message.
+    pub fn is_delivered(&self, message: MessageId, workload: &WorkloadName) -> bool {
+        self.delivered_at.contains_key(&(message, workload.clone()))
     }
 
-    /// Bytes that a host sent on land for the sake of messages, which the budget of the mesh does not bound.
-    pub fn carried(&self, host: usize) -> u64 {
-        self.carried.get(&host).copied().unwrap_or(0)
+    /// Returns the bytes of workload traffic that a host sent over ground links. They do not count against
+    /// the mesh's traffic budget.
+    pub fn workload_bytes(&self, host: usize) -> u64 {
+        self.workload_bytes.get(&host).copied().unwrap_or(0)
     }
 
-    /// A host sent bytes on land for the sake of messages.
-    pub fn carry(&mut self, host: usize, bytes: u64) {
-        *self.carried.entry(host).or_default() += bytes;
+    /// Records bytes of workload traffic that a host sent over ground links.
+    pub fn add_workload_bytes(&mut self, host: usize, bytes: u64) {
+        *self.workload_bytes.entry(host).or_default() += bytes;
     }
 }
 
 impl Cluster {
-    /// An instance on a host publishes. The body begins with a number of its own.
+    /// Publishes a message from a host and returns the command id. The first eight bytes of the body are
+    /// overwritten with that id.
     pub fn publish_message(&mut self, i: usize, mut publication: Publication) -> u64 {
-        self.commands += 1;
-        let number = self.commands.to_le_bytes();
+        self.last_command_id += 1;
+        let number = self.last_command_id.to_le_bytes();
         publication.body.resize(publication.body.len().max(number.len()), 0);
         publication.body[..number.len()].copy_from_slice(&number);
-        let sent = Sent { host: i, at: self.time, publication: publication.clone() };
-        self.mail.sent.insert(self.commands, sent);
-        self.feed(i, Input::Publish { id: CommandId(self.commands), publication: Box::new(publication) });
-        self.commands
+        let sent = PublishedMessage { host: i, at: self.time, publication: publication.clone() };
+        self.message_log.published.insert(self.last_command_id, sent);
+        self.feed(
+            i,
+            Input::Publish { id: CommandId(self.last_command_id), publication: Box::new(publication) },
+        );
+        self.last_command_id
     }
 
-    /// Messages that were acknowledged to whom published them.
+    /// Returns the number of messages that were acknowledged to their publishers.
     pub fn acknowledged_messages(&self) -> usize {
-        self.mail.acknowledged.len()
+        self.message_log.acknowledged.len()
     }
 
-    /// How long each message took until the first instance of a workload, or of any, took it, in milliseconds.
+    /// Returns the time in milliseconds from each message's publication to its first delivery to `workload`,
+    /// or to each workload if `None`.
     pub fn delivery_ms(&self, workload: Option<&str>) -> Vec<u64> {
-        let mail = &self.mail;
-        let delay = |((message, by), at): (&(MessageId, WorkloadName), &Mono)| {
-            let sent = mail.sent.get(mail.acknowledged.get(message)?)?;
-            let is_meant = workload.is_none_or(|workload| workload == by.as_str());
-            is_meant.then(|| at.since(sent.at).as_millis() as u64)
+        let log = &self.message_log;
+        let delay = |((message, receiver), at): (&(MessageId, WorkloadName), &Mono)| {
+            let sent = log.published.get(log.acknowledged.get(message)?)?;
+            let is_selected = workload.is_none_or(|workload| workload == receiver.as_str());
+            is_selected.then(|| at.since(sent.at).as_millis() as u64)
         };
-        mail.taken.iter().filter_map(delay).collect()
+        log.delivered_at.iter().filter_map(delay).collect()
     }
 
-    /// The hosts that run a workload and are up, in order.
-    pub(crate) fn running(&self, workload: &str) -> Vec<usize> {
+    /// Returns the indices of the hosts that are up and run a workload, in ascending order.
+    pub(crate) fn hosts_running(&self, workload: &str) -> Vec<usize> {
         let runs = |x: &crate::Instance| x.running && x.workload.as_str() == workload;
         let hosts = self.up().filter(|(_, host)| host.instances.values().any(runs));
         hosts.map(|(i, _)| i).collect()
     }
 
-    /// Does what a node wants done about messages.
+    /// Applies an output of a node's messaging subsystem.
     pub(crate) fn handle_message_output(&mut self, i: usize, output: MessageOutput) {
         match output {
             MessageOutput::Published { id, result: Ok(message) } => {
-                self.mail.acknowledged.insert(message, id.0);
+                self.message_log.acknowledged.insert(message, id.0);
             }
-            MessageOutput::Deliver(delivery) => self.hand_out(i, *delivery),
+            MessageOutput::Deliver(delivery) => self.start_delivery(i, *delivery),
             _ => {}
         }
     }
 
-    /// An instance gets a message.
-    fn hand_out(&mut self, i: usize, delivery: Delivery) {
+    /// Passes a message to an instance, and schedules the end of its handling.
+    fn start_delivery(&mut self, i: usize, delivery: Delivery) {
         let Delivery { id, instance, message, workload, .. } = delivery;
-        let after = self.hosts[i].dice.duration(HANDLES);
-        self.later(i, after, Job::Handled(Box::new(Handling { id, instance, message, workload })));
+        let after = self.hosts[i].dice.duration(HANDLING_TIME);
+        self.schedule_after(
+            i,
+            after,
+            HostEvent::MessageHandled(Box::new(PendingDelivery { id, instance, message, workload })),
+        );
     }
 
-    /// It took it, or did not.
-    pub(crate) fn handled(&mut self, i: usize, handling: Handling) {
-        let Handling { id, instance, message, workload } = handling;
+    /// Decides whether the instance accepts a message, and reports the outcome to the node.
+    pub(crate) fn finish_delivery(&mut self, i: usize, delivery: PendingDelivery) {
+        let PendingDelivery { id, instance, message, workload } = delivery;
         let runs = self.hosts[i].instances.get(&instance).is_some_and(|instance| instance.running);
         let outcome = if !runs {
             Err("the instance ended".to_owned())
@@ -128,7 +138,7 @@ impl Cluster {
             Err("not now".to_owned())
         } else {
             let at = self.time;
-            self.mail.taken.entry((message, workload)).or_insert(at);
+            self.message_log.delivered_at.entry((message, workload)).or_insert(at);
             Ok(())
         };
         self.feed(i, Input::Delivered { id, outcome });

@@ -11,18 +11,18 @@ use serde::Serialize;
 use std::fmt;
 use std::sync::Arc;
 
-/// Violations of one run that are kept.
+/// Maximum number of violations recorded per run.
 const VIOLATIONS_MAX: usize = 1_000;
 
-/// Watches a run.
+/// An observer that checks invariants during a run.
 pub trait Checker {
-    /// Its name, in reports.
+    /// Returns the checker's name, as shown in reports.
     fn name(&self) -> &'static str;
 
-    /// Something happened at a host; it has not taken effect yet if it is an output.
+    /// Checks an event on a host. An output is observed before it takes effect.
     fn observe(&mut self, cluster: &Cluster, host: usize, event: &Observed<'_>) -> Result<(), String>;
 
-    /// A node wants this done about messages.
+    /// Checks an output of a node's messaging subsystem.
     fn observe_message(
         &mut self,
         _cluster: &Cluster,
@@ -32,131 +32,135 @@ pub trait Checker {
         Ok(())
     }
 
-    /// Whether it wants to see what datagrams say, beside that they are sent.
+    /// Returns whether this checker needs the decoded content of datagrams ([`Observed::Said`]).
     fn reads_messages(&self) -> bool {
         true
     }
 
-    /// The run is over, and everything was healed before.
+    /// Performs the final checks at the end of a run, after all faults have been healed.
     fn at_end(&mut self, _cluster: &Cluster) -> Result<(), String> {
         Ok(())
     }
 }
 
-/// What a checker is shown.
+/// An event passed to a checker.
 #[derive(Debug)]
 pub enum Observed<'a> {
-    /// The node put this out.
+    /// The node emitted an output.
     Output(&'a Output),
-    /// That output was a datagram, and this is what it says.
+    /// The decoded content of the preceding output, which was a datagram.
     Said {
-        /// To whom.
+        /// The recipient.
         to: NodeId,
-        /// What; or why nobody can read it.
+        /// The decoded message, or the decoding error.
         message: &'a Result<Message<'a>, WireError>,
     },
-    /// All is put out that the last input led to.
+    /// The node has emitted all outputs caused by its last input.
     Settled,
-    /// A batch became durable, with these records.
+    /// A write batch became durable.
     Durable {
-        /// Which.
+        /// The id of the batch.
         batch: BatchId,
-        /// The envelopes that it put.
+        /// The record envelopes that the batch wrote.
         records: &'a [Arc<[u8]>],
     },
-    /// Somebody handed a record in.
+    /// A client submitted a record.
     Submitted {
-        /// Names the answer.
+        /// The command id, which identifies the response.
         command: u64,
-        /// The envelope.
+        /// The record's envelope.
         record: &'a [u8],
     },
-    /// The node was started from what its disk holds.
+    /// The node started from the state on its disk.
     Started,
-    /// The node was asked to leave; what it does about that comes next.
+    /// The node received a request to leave. The resulting outputs follow.
     Leaving,
-    /// The power of the host went.
+    /// The host lost power.
     Killed,
-    /// The host stands still.
+    /// The host was suspended.
     Frozen,
-    /// The host goes on.
+    /// The host was resumed.
     Thawed,
 }
 
-/// Something that must hold was broken.
+/// A violation of an invariant.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Violation {
-    /// When, in milliseconds of the run.
+    /// Time of the violation, in milliseconds since the start of the run.
     pub at_ms: u64,
-    /// Where; nowhere in particular if it was found at the end.
+    /// Name of the host, or `None` if the violation was found by the final checks.
     pub host: Option<String>,
-    /// Who noticed.
+    /// Name of the checker that reported the violation.
     pub checker: &'static str,
-    /// What is wrong.
+    /// Description of the violation.
     pub words: String,
 }
 
 impl fmt::Display for Violation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let host = self.host.as_deref().unwrap_or("the end");
+        let host = self.host.as_deref().unwrap_or("end of run");
         write!(f, "{:9} ms, {host}, {}: {}", self.at_ms, self.checker, self.words)
     }
 }
 
 impl Cluster {
-    /// Shows every checker what happened at a host.
+    /// Passes an event on a host to every checker.
     pub(crate) fn observe(&mut self, host: usize, event: &Observed<'_>) {
         if self.paths.is_some() {
-            self.review_graph();
-            // A host is still up while its death is observed.
+            self.update_graph_if_due();
+            // A host is still up while its crash is being observed.
             if matches!(event, Observed::Started | Observed::Killed | Observed::Frozen | Observed::Thawed) {
-                self.review_graph_soon();
+                self.invalidate_graph();
             }
         }
-        let mut calm = std::mem::take(&mut self.calm);
+        let mut calm = std::mem::take(&mut self.stability);
         calm.observe(self, host, event);
-        self.calm = calm;
+        self.stability = calm;
         if self.checkers.is_empty() {
             return;
         }
-        self.show(host, event);
+        self.notify_checkers(host, event);
         if let Observed::Output(Output::Datagram { to, bytes }) = event
             && self.checkers.iter().any(|checker| checker.reads_messages())
         {
-            self.show(host, &Observed::Said { to: *to, message: &Message::decode(bytes) });
+            self.notify_checkers(host, &Observed::Said { to: *to, message: &Message::decode(bytes) });
         }
     }
 
     pub(crate) fn observe_message(&mut self, host: usize, output: &MessageOutput) {
-        self.show_each(host, |checker, cluster| checker.observe_message(cluster, host, output));
+        self.for_each_checker(host, |checker, cluster| checker.observe_message(cluster, host, output));
     }
 
-    fn show(&mut self, host: usize, event: &Observed<'_>) {
-        self.show_each(host, |checker, cluster| checker.observe(cluster, host, event));
+    fn notify_checkers(&mut self, host: usize, event: &Observed<'_>) {
+        self.for_each_checker(host, |checker, cluster| checker.observe(cluster, host, event));
     }
 
-    fn show_each(&mut self, host: usize, show: impl Fn(&mut dyn Checker, &Cluster) -> Result<(), String>) {
+    fn for_each_checker(
+        &mut self,
+        host: usize,
+        check: impl Fn(&mut dyn Checker, &Cluster) -> Result<(), String>,
+    ) {
         let mut checkers = std::mem::take(&mut self.checkers);
         for checker in &mut checkers {
-            if let Err(words) = show(checker.as_mut(), self) {
-                self.broken(Some(host), checker.name(), words);
+            if let Err(words) = check(checker.as_mut(), self) {
+                self.report_violation(Some(host), checker.name(), words);
             }
         }
         self.checkers = checkers;
     }
 
-    /// Asks every checker for its last word. Call it once all is healed and settled.
+    /// Runs every checker's final checks. Call this after the cluster has healed and converged.
     pub fn conclude(&mut self) {
         let mut checkers = std::mem::take(&mut self.checkers);
         for checker in &mut checkers {
             if let Err(words) = checker.at_end(self) {
-                self.broken(None, checker.name(), words);
+                self.report_violation(None, checker.name(), words);
             }
         }
         self.checkers = checkers;
     }
 
-    pub(crate) fn broken(&mut self, host: Option<usize>, checker: &'static str, words: String) {
+    pub(crate) fn report_violation(&mut self, host: Option<usize>, checker: &'static str, words: String) {
         if self.violations.len() < VIOLATIONS_MAX {
             let host = host.map(|i| self.hosts[i].name.clone());
             let at_ms = self.time.since(Mono(0)).as_millis() as u64;

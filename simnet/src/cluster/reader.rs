@@ -1,6 +1,5 @@
-//! Reads records for those that check, each once. The check is the checkers' own: by
-//! the keys of the mesh and the rule that the higher reading counts, and not by asking
-//! the code that is checked.
+//! Decodes, verifies and caches records for the checkers. Verification is independent of the code under test:
+//! it uses only the mesh's keys and the rule that the higher HLC timestamp wins.
 
 use super::Cluster;
 use crate::cbor::tokens;
@@ -13,33 +12,34 @@ use orbweave_trust::{Domain, SignatureCheck, Strict};
 use std::cell::RefCell;
 use std::time::Duration;
 
-/// Records that are remembered before all are forgotten at once.
-const KNOWN_MAX: usize = 65_536;
+/// Number of cached records above which the whole cache is cleared.
+const CACHED_RECORDS_MAX: usize = 65_536;
 
-/// Records by the hash of their bytes; nothing for what is no record of this mesh.
+/// Cache of records by the hash of their bytes. Holds `None` for bytes that are not a valid record of this
+/// mesh.
 #[derive(Debug, Default)]
-pub(crate) struct Reader(RefCell<Lookup<Hash, Option<Record>>>);
+pub(crate) struct RecordCache(RefCell<Lookup<Hash, Option<Record>>>);
 
-/// Of two records of one identity the one with the greater of these counts.
-pub(crate) fn order(record: &Record) -> (Hlc, Hash) {
+/// Returns a record's precedence. Of two records with the same id, the greater value wins.
+pub(crate) fn record_precedence(record: &Record) -> (Hlc, Hash) {
     (record.hlc(), record.digest())
 }
 
-/// How long a node record holds after it was said, as it asks for.
-pub(crate) fn node_life(record: &Record) -> Duration {
-    let asked = NodeInfo::decode(record.body()).ok().and_then(|info| info.lives_ms);
-    asked.map_or(NODE_RECORD_LIFE, |ms| {
+/// Returns the TTL of a node record: the requested value, clamped to the allowed range.
+pub(crate) fn node_record_ttl(record: &Record) -> Duration {
+    let requested_ms = NodeInfo::decode(record.body()).ok().and_then(|info| info.lives_ms);
+    requested_ms.map_or(NODE_RECORD_LIFE, |ms| {
         Duration::from_millis(ms).clamp(NODE_RECORD_LIFE, NODE_RECORD_LIFE_MAX)
     })
 }
 
-/// The key under which a disk keeps the record of this identity.
+/// Returns the disk key of the record with this kind, key and author.
 pub(crate) fn disk_key(kind: RecordKind, key: &str, author: PublicKey) -> Vec<u8> {
     wire::encode(&RecordId { kind, key: key.to_owned(), author })
 }
 
-/// Whether an envelope, a payload and a signature, bears its author's: asked of the key
-/// itself, and of nothing that nodes remember or decide.
+/// Returns whether an envelope (a payload and a signature) is signed by `author`. Verifies against the key
+/// directly, bypassing the nodes' caches and logic.
 fn is_signed(envelope: &[u8], mesh: MeshId, author: &PublicKey) -> bool {
     let strings: Vec<_> = tokens(envelope).filter(|token| token.major == 2).collect();
     let [payload, signature] = &strings[..] else { return false };
@@ -49,26 +49,28 @@ fn is_signed(envelope: &[u8], mesh: MeshId, author: &PublicKey) -> bool {
 }
 
 impl Cluster {
-    /// A record of this mesh, if its signature is its author's.
+    /// Decodes a record of this mesh. Returns `None` unless its author's signature is valid.
     pub fn read(&self, bytes: &[u8]) -> Option<Record> {
-        let mut known = self.reader.0.borrow_mut();
-        if known.len() > KNOWN_MAX {
-            *known = Lookup::default();
+        let mut cache = self.record_cache.0.borrow_mut();
+        if cache.len() > CACHED_RECORDS_MAX {
+            *cache = Lookup::default();
         }
         let open = || {
-            let record = Record::open(bytes, self.world.mesh, &*self.check).ok()?;
+            let record = Record::open(bytes, self.world.mesh, &*self.signature_cache).ok()?;
             is_signed(bytes, self.world.mesh, &record.id().author).then_some(record)
         };
-        known.get_or_insert_with(Hash::of(bytes), open).clone()
+        cache.get_or_insert_with(Hash::of(bytes), open).clone()
     }
 
-    /// Whether a host's disk holds this record, or one that superseded it.
+    /// Returns whether a host's disk durably holds this record or one that supersedes it.
     pub fn is_durable(&self, i: usize, record: &Record) -> bool {
         let held = self.hosts[i].disk.record(&wire::encode(record.id()));
-        held.and_then(|bytes| self.read(bytes)).is_some_and(|held| order(&held) >= order(record))
+        held.and_then(|bytes| self.read(bytes))
+            .is_some_and(|held| record_precedence(&held) >= record_precedence(record))
     }
 
-    /// The host that is the author of a record, if it is one; its clones say the same by its key.
+    /// Returns the host that authored a record, if any. Records signed by a clone are attributed to its
+    /// original.
     pub(crate) fn author_of(&self, record: &Record) -> Option<usize> {
         self.host_of(&NodeId::from(record.id().author))
     }

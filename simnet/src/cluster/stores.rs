@@ -1,8 +1,8 @@
-//! What instances do with the stores that they share: each reads and writes the same few keys, again and
-//! again. What they were told is written down here, outside the nodes.
+//! Simulated clients of shared stores. Each instance repeatedly reads and writes the same few keys, and the
+//! history of operations is recorded outside the nodes.
 
 use super::Cluster;
-use super::event::Job;
+use super::event::HostEvent;
 use crate::history::{Call, Op, check};
 use crate::host::Instance;
 use orbweave_core::Input;
@@ -14,65 +14,67 @@ use orbweave_model::{InstanceId, NodeId, WorkloadName};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Between two operations of an instance.
-const EVERY: (Duration, Duration) = (Duration::from_millis(100), Duration::from_millis(1_500));
-/// The time that an operation has.
-const WITHIN: Duration = Duration::from_secs(5);
-/// Keys that are used at a time, and after how many calls others take their place.
-const KEYS: u64 = 3;
+/// Range of the interval between an instance's operations.
+const OPERATION_INTERVAL: (Duration, Duration) = (Duration::from_millis(100), Duration::from_millis(1_500));
+/// Timeout of one operation.
+const OPERATION_TIMEOUT: Duration = Duration::from_secs(5);
+/// Number of keys in use at a time. A key is replaced by a new one after `CALLS_MAX` calls.
+const ACTIVE_KEYS: u64 = 3;
 const CALLS_MAX: usize = 400;
-/// An operation on one key of so many that wait is one too many: there would be too many ways to try.
-const AT_ONCE_MAX: usize = 6;
-/// The store that they share.
+/// Maximum number of concurrent operations on one key. More would give the linearizability check too many
+/// orders to try.
+const CONCURRENT_OPERATIONS_MAX: usize = 6;
+/// Name of the shared store.
 const STORE: &str = "default";
 
-/// Who asked what: the instance, its host, the key, and the number of the call.
-type Asked = ((usize, InstanceId), (WorkloadName, u64), usize);
+/// A pending call: the calling host and instance, the key, and the call's index in the key's history.
+type PendingCall = ((usize, InstanceId), (WorkloadName, u64), usize);
 
-/// All that was asked of shared stores.
+/// The history of all operations on shared stores.
 #[derive(Debug, Default)]
 pub(crate) struct SharedStores {
     calls: BTreeMap<(WorkloadName, u64), Vec<Call>>,
-    open: BTreeMap<u64, Asked>,
-    /// The last value that anybody saw of each key.
-    seen: BTreeMap<(WorkloadName, u64), Option<u64>>,
-    /// Instances whose last operation failed, and why.
-    refused: BTreeMap<(usize, InstanceId), StoreError>,
-    answered: u64,
+    pending: BTreeMap<u64, PendingCall>,
+    /// Last observed value of each key.
+    last_values: BTreeMap<(WorkloadName, u64), Option<u64>>,
+    /// Instances whose last operation failed, with the error.
+    last_errors: BTreeMap<(usize, InstanceId), StoreError>,
+    completed: u64,
 }
 
 impl SharedStores {
-    /// Whether each key was one register to all who used it.
+    /// Checks that the history of each key is linearizable.
     pub fn check(&self) -> Result<(), String> {
-        let wrong = |((workload, key), calls): (&(WorkloadName, u64), &Vec<Call>)| {
+        let check_key = |((workload, key), calls): (&(WorkloadName, u64), &Vec<Call>)| {
             check(calls).map_err(|why| format!("key {key} of {workload} is not linearizable: {why}"))
         };
-        self.calls.iter().try_for_each(wrong)
+        self.calls.iter().try_for_each(check_key)
     }
 }
 
-fn number(value: Option<&Vec<u8>>) -> Option<u64> {
+fn parse_number(value: Option<&Vec<u8>>) -> Option<u64> {
     value.and_then(|digits| std::str::from_utf8(digits).ok()?.parse().ok())
 }
 
 impl Cluster {
-    /// How many operations on shared stores had an answer.
+    /// Returns the number of operations on shared stores that completed successfully.
     pub fn answered_operations(&self) -> u64 {
-        self.stores.answered
+        self.stores.completed
     }
 
-    /// Whether a workload's replicas share a store, as a host knows it.
+    /// Returns whether a workload uses a `mesh` store, according to host `i`.
     pub(crate) fn shares_a_store(&self, i: usize, workload: &WorkloadName) -> bool {
         let uses = self.hosts[i].up().and_then(|node| node.uses_of(workload));
         uses.is_some_and(|uses| uses.stores.values().any(StoreUse::is_of_mesh))
     }
 
-    /// Whether every running replica reaches its store, if a majority of the store's voters vote.
-    pub(crate) fn reaches_stores(&self) -> Result<(), String> {
+    /// Checks that every running replica can reach its store, provided that a quorum of the store's voters is
+    /// active.
+    pub(crate) fn check_stores_reachable(&self) -> Result<(), String> {
         for (i, host) in self.up() {
             let running = host.instances.iter().filter(|(_, instance)| instance.running);
             for (id, Instance { workload, slot, .. }) in running {
-                if let Some(why) = self.stores.refused.get(&(i, *id))
+                if let Some(why) = self.stores.last_errors.get(&(i, *id))
                     && self.has_quorum(workload, i)
                 {
                     return Err(format!("{workload}/{slot} on {} cannot reach its store: {why}", host.name));
@@ -82,39 +84,42 @@ impl Cluster {
         Ok(())
     }
 
-    /// Whether a majority of the voters that a host knows for a workload's stores vote.
+    /// Returns whether a majority of a workload's store voters, as known to `host`, is up and voting.
     fn has_quorum(&self, workload: &WorkloadName, host: usize) -> bool {
         let Some(voters) = self.hosts[host].up().and_then(|node| node.store_voters(workload)) else {
             return false;
         };
         let votes = |voter: &&NodeId| {
-            let voter = self.peer_of(host, voter).map(|voter| &self.hosts[voter]);
+            let voter = self.resolve_peer(host, voter).map(|voter| &self.hosts[voter]);
             voter.and_then(|voter| voter.up()).is_some_and(|node| node.votes_on_stores(workload))
         };
         voters.lenders().iter().filter(votes).count() > voters.lenders().len() / 2
     }
 
-    /// An instance uses its store, and will again, as long as it is there.
+    /// Starts a random store operation for an instance and schedules the next, as long as the instance
+    /// exists.
     pub(crate) fn use_store(&mut self, i: usize, instance: InstanceId) {
         let Some(running) = self.hosts[i].instances.get(&instance) else { return };
         let workload = running.workload.clone();
-        let (every, key) = {
+        let (interval, key) = {
             let dice = &mut self.hosts[i].dice;
-            (dice.duration(EVERY), dice.below(KEYS))
+            (dice.duration(OPERATION_INTERVAL), dice.below(ACTIVE_KEYS))
         };
-        self.later(i, every, Job::UsesStore(instance));
+        self.schedule_after(i, interval, HostEvent::UseStore(instance));
         let mut name = (workload.clone(), key);
         while self.stores.calls.get(&name).is_some_and(|calls| calls.len() >= CALLS_MAX) {
-            name.1 += KEYS;
+            name.1 += ACTIVE_KEYS;
         }
-        // What ended gets no answer any more.
-        let is_there = |(host, of): &(usize, InstanceId)| self.hosts[*host].instances.contains_key(of);
-        let waiting = self.stores.open.values().filter(|(of, key, _)| *key == name && is_there(of));
-        if waiting.count() >= AT_ONCE_MAX {
+        // Calls of stopped instances never complete, so they are not counted.
+        let is_alive =
+            |(host, caller): &(usize, InstanceId)| self.hosts[*host].instances.contains_key(caller);
+        let waiting =
+            self.stores.pending.values().filter(|(caller, key, _)| *key == name && is_alive(caller));
+        if waiting.count() >= CONCURRENT_OPERATIONS_MAX {
             return;
         }
-        self.commands += 1;
-        let (fresh, last) = (self.commands, self.stores.seen.get(&name).copied().flatten());
+        self.last_command_id += 1;
+        let (fresh, last) = (self.last_command_id, self.stores.last_values.get(&name).copied().flatten());
         let op = match (key, self.hosts[i].dice.below(10)) {
             (_, 0..4) => Op::Read(None),
             (0, _) => Op::Add(1, 0),
@@ -130,20 +135,21 @@ impl Cluster {
             Op::Add(delta, _) => StoreOperation::Add(text, delta as i64),
         };
         let calls = self.stores.calls.entry(name.clone()).or_default();
-        calls.push(Call { begin: self.time.0, end: None, op });
-        self.stores.open.insert(fresh, ((i, instance), name, calls.len() - 1));
-        let request = StoreRequest { workload, store: STORE.to_owned(), operation, within: WITHIN };
+        calls.push(Call { start: self.time.0, end: None, op });
+        self.stores.pending.insert(fresh, ((i, instance), name, calls.len() - 1));
+        let request =
+            StoreRequest { workload, store: STORE.to_owned(), operation, within: OPERATION_TIMEOUT };
         self.feed(i, Input::Store { id: CommandId(fresh), request: Box::new(request) });
     }
 
-    pub(crate) fn on_store_answer(
+    pub(crate) fn on_store_response(
         &mut self,
         i: usize,
         id: CommandId,
         result: Result<StoreOutcome, StoreError>,
     ) {
-        let Some((instance, key, index)) = self.stores.open.remove(&id.0) else {
-            return self.on_data_answer(i, id, result);
+        let Some((instance, key, index)) = self.stores.pending.remove(&id.0) else {
+            return self.on_data_response(i, id, result);
         };
         let Some(call) = self.stores.calls.get_mut(&key).and_then(|calls| calls.get_mut(index)) else {
             return;
@@ -152,19 +158,19 @@ impl Cluster {
             Ok(outcome) => outcome,
             Err(why) => {
                 if !matches!(why, StoreError::Indeterminate(_)) {
-                    // It had no effect: as if nobody had asked.
+                    // The operation had no effect, so record it as an unfinished read.
                     call.op = Op::Read(None);
                 }
-                self.stores.refused.insert(instance, why);
+                self.stores.last_errors.insert(instance, why);
                 return;
             }
         };
-        self.stores.refused.remove(&instance);
-        self.stores.answered += 1;
+        self.stores.last_errors.remove(&instance);
+        self.stores.completed += 1;
         call.end = Some(self.time.0);
         let (op, seen) = match (call.op, outcome) {
             (Op::Read(_), StoreOutcome::Values(values)) => {
-                let value = number(values.first().and_then(Option::as_ref));
+                let value = parse_number(values.first().and_then(Option::as_ref));
                 (Op::Read(value), Some(value))
             }
             (Op::Write(value), StoreOutcome::Done) => (Op::Write(value), Some(value)),
@@ -176,7 +182,7 @@ impl Cluster {
         };
         call.op = op;
         if let Some(value) = seen {
-            self.stores.seen.insert(key, value);
+            self.stores.last_values.insert(key, value);
         }
     }
 }

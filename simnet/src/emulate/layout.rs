@@ -1,23 +1,23 @@
-//! The links of a scenario as the file that real nodes read.
+//! Converts a scenario's links to the links file that real nodes read.
 
 use crate::link::{Class, LinkLine, WeatherLine};
 use crate::schedule::{Medium, Net, Schedule};
 use serde::Serialize;
 use std::collections::BTreeMap;
 
-/// The links at a moment of a scenario.
+/// The state of the links at one point in a scenario.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Layout {
     /// The site of each host.
     hosts: Vec<(String, u32)>,
     net: Net,
-    /// What is on top of all links.
+    /// Loss, duplication and reordering added to all links.
     pub weather: WeatherLine,
-    /// How many cuts hold each direction.
+    /// Number of active cuts for each direction between two hosts.
     cuts: BTreeMap<(String, String), u32>,
 }
 
-/// The file, in the words of `orbweave up --links`.
+/// The file format of `orbweave up --links`.
 #[derive(Serialize)]
 struct LinksFile {
     seed: u64,
@@ -27,27 +27,27 @@ struct LinksFile {
 }
 
 impl Layout {
-    /// The links at first.
+    /// Returns the initial layout of a schedule.
     pub fn of(schedule: &Schedule) -> Self {
-        let of_group = |group: &crate::schedule::Hosts| {
+        let group_sites = |group: &crate::schedule::Hosts| {
             (0..).zip(group.names()).map(|(k, name)| (name, group.site_of(k))).collect::<Vec<_>>()
         };
         Self {
-            hosts: schedule.hosts.iter().flat_map(of_group).collect(),
+            hosts: schedule.hosts.iter().flat_map(group_sites).collect(),
             net: schedule.links.clone(),
             weather: WeatherLine::default(),
             cuts: BTreeMap::new(),
         }
     }
 
-    /// Nothing passes from some hosts to some others. Cuts add up.
+    /// Blocks traffic from the hosts in `from` to those in `to`. Cuts are counted.
     pub fn cut(&mut self, from: &[String], to: &[String]) {
         for pair in pairs(from, to) {
             *self.cuts.entry(pair).or_default() += 1;
         }
     }
 
-    /// Takes one such cut away.
+    /// Removes one cut from the hosts in `from` to those in `to`.
     pub fn mend(&mut self, from: &[String], to: &[String]) {
         for pair in pairs(from, to) {
             if let Some(cuts) = self.cuts.get_mut(&pair) {
@@ -57,50 +57,52 @@ impl Layout {
         self.cuts.retain(|_, cuts| *cuts > 0);
     }
 
-    /// Nothing passes between these and all others.
+    /// Blocks traffic in both directions between the hosts in `side` and all other hosts.
     pub fn split(&mut self, side: &[String]) {
-        let others = self.others(side);
+        let others = self.hosts_outside(side);
         self.cut(side, &others);
         self.cut(&others, side);
     }
 
-    /// Takes one such cut away.
+    /// Reverts one [`Layout::split`] of `side`.
     pub fn join(&mut self, side: &[String]) {
-        let others = self.others(side);
+        let others = self.hosts_outside(side);
         self.mend(side, &others);
         self.mend(&others, side);
     }
 
-    /// Takes every cut away.
+    /// Removes all cuts.
     pub fn mend_all(&mut self) {
         self.cuts.clear();
     }
 
-    fn others(&self, side: &[String]) -> Vec<String> {
+    fn hosts_outside(&self, side: &[String]) -> Vec<String> {
         self.hosts.iter().map(|(name, _)| name).filter(|name| !side.contains(name)).cloned().collect()
     }
 
-    /// The file's text.
+    /// Serializes the layout as a links file.
     pub fn to_toml(&self, seed: u64) -> Result<String, String> {
-        let mut link = self.lines();
+        let mut link = self.link_overrides();
         for (from, to) in self.cuts.keys() {
             let (from, to) = (vec![from.clone()], vec![to.clone()]);
             link.push(LinkLine { from, to, contacts: Some(Vec::new()), ..LinkLine::default() });
         }
-        let default = line(self.net.between, self.net.loss_ppm);
+        let default = link_line(self.net.between, self.net.loss_ppm);
         let default = LinkLine { delay_ms: Some(self.net.between_ms).filter(|ms| *ms > 0), ..default };
         toml::to_string(&LinksFile { seed, weather: self.weather, default, link }).map_err(|e| e.to_string())
     }
 
-    /// What is not as between any two sites: within one, and where round trips were measured.
-    fn lines(&self) -> Vec<LinkLine> {
+    /// Returns the links that differ from the inter-site default: those within a site, and those with
+    /// measured round-trip times.
+    fn link_overrides(&self) -> Vec<LinkLine> {
         let mut sites: BTreeMap<u32, Vec<String>> = BTreeMap::new();
         for (name, site) in &self.hosts {
             sites.entry(*site).or_default().push(name.clone());
         }
         let inside = sites.values().filter(|hosts| hosts.len() > 1);
-        let mut lines: Vec<LinkLine> =
-            inside.map(|hosts| LinkLine { between: hosts.clone(), ..line(self.net.inside, None) }).collect();
+        let mut lines: Vec<LinkLine> = inside
+            .map(|hosts| LinkLine { between: hosts.clone(), ..link_line(self.net.inside, None) })
+            .collect();
         if self.net.matrix.is_some() {
             let all = (self.net.round_trip_us.len() as u64).isqrt();
             let pairs = sites.iter().flat_map(|a| sites.iter().map(move |b| (a, b)));
@@ -108,7 +110,7 @@ impl Layout {
                 let entry = u64::from(*a) * all + u64::from(*b);
                 let round_trip_us = self.net.round_trip_us.get(entry as usize).copied().unwrap_or(0);
                 let delay_ms = Some(u64::from(round_trip_us).div_ceil(2_000));
-                let between = line(self.net.between, self.net.loss_ppm);
+                let between = link_line(self.net.between, self.net.loss_ppm);
                 lines.push(LinkLine { from: from.clone(), to: to.clone(), delay_ms, ..between });
             }
         }
@@ -116,7 +118,7 @@ impl Layout {
     }
 }
 
-fn line(medium: Medium, loss_ppm: Option<u32>) -> LinkLine {
+fn link_line(medium: Medium, loss_ppm: Option<u32>) -> LinkLine {
     let class = match medium {
         Medium::Lan => Class::Lan,
         Medium::Wan => Class::Wan,
@@ -136,23 +138,23 @@ mod tests {
     const TWO_SITES: &str = "name = \"x\"\n[links]\nbetween = \"wan\"\nbetween-ms = 15\n[[hosts]]\nname = \"a\"\n\
                              count = 2\n[[hosts]]\nname = \"b\"\nsite = 1\n";
 
-    fn text(layout: &Layout) -> toml::Table {
-        layout.to_toml(7).expect("plain data").parse().expect("what was written")
+    fn to_table(layout: &Layout) -> toml::Table {
+        layout.to_toml(7).expect("the layout serializes").parse().expect("the output is valid TOML")
     }
 
     #[test]
-    fn sites_are_links_of_their_own_and_the_rest_is_usual() {
+    fn links_within_a_site_override_the_default() {
         let schedule = Schedule::parse(TWO_SITES).expect("a scenario");
         let expected = "seed = 7\n[weather]\nloss-ppm = 0\nduplicate-ppm = 0\nreorder-ppm = 0\nreorder-ms = 0\n\
                         [default]\nclass = \"wan\"\ndelay-ms = 15\n[[link]]\nbetween = [\"a-0\", \"a-1\"]\nclass = \"lan\"\n";
-        assert_eq!(text(&Layout::of(&schedule)), expected.parse().expect("TOML"));
+        assert_eq!(to_table(&Layout::of(&schedule)), expected.parse().expect("TOML"));
     }
 
     #[test]
-    fn cuts_add_up_and_each_direction_is_its_own() {
+    fn cuts_are_counted_per_direction() {
         let mut layout = Layout::of(&Schedule::parse(TWO_SITES).expect("a scenario"));
-        let whole = layout.clone();
-        let cut = |layout: &Layout| text(layout)["link"].as_array().map_or(0, Vec::len) - 1;
+        let uncut = layout.clone();
+        let cut = |layout: &Layout| to_table(layout)["link"].as_array().map_or(0, Vec::len) - 1;
         let b = ["b".to_owned()];
         layout.split(&b);
         layout.cut(&b, &["a-0".to_owned()]);
@@ -160,6 +162,6 @@ mod tests {
         layout.join(&b);
         assert_eq!(cut(&layout), 1);
         layout.mend_all();
-        assert_eq!(layout, whole);
+        assert_eq!(layout, uncut);
     }
 }

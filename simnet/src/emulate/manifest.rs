@@ -1,25 +1,26 @@
-//! A workload of a scenario as a manifest, with a component of the size that it says.
+//! Generates the manifest for a scenario's workload, and a component of the specified size.
 
 use crate::dice::Dice;
 use crate::schedule::Deploy;
 use std::fmt::Write;
 
-/// A component that runs, and costs nothing to run.
+/// A minimal component with negligible running cost.
 const COMPONENT: &[u8] = include_bytes!("../../../components/dist/hello-http.wasm");
 
-/// The component of a workload's release: always the same program, and as many bytes as the scenario says.
+/// The component of a workload's release: always the same program, padded to the size that the scenario
+/// specifies.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Component(pub Vec<u8>);
 
 impl Component {
-    /// That of a deploy. Two workloads, or two releases, have different bytes.
+    /// Builds the component for a deployment. Different workloads and releases get different bytes.
     pub fn of(deploy: &Deploy) -> Self {
         let mut bytes = COMPONENT.to_vec();
         let name = deploy.workload.bytes().fold(0, |hash: u64, byte| hash.wrapping_mul(31) + u64::from(byte));
         let mut dice = Dice::new(name).child(deploy.release);
         let missing = usize::try_from(deploy.bytes).unwrap_or(usize::MAX).saturating_sub(bytes.len());
         let padding: Vec<u8> = std::iter::repeat_with(|| dice.roll() as u8).take(missing.max(8)).collect();
-        // A custom section: its id, its length, its name and what is in it. Nobody reads it.
+        // Append a custom section (id, length, name and content), which the runtime ignores.
         let body = [&[7][..], b"padding", &padding].concat();
         bytes.push(0);
         leb128(&mut bytes, body.len());
@@ -36,8 +37,8 @@ fn leb128(bytes: &mut Vec<u8>, mut value: usize) {
     bytes.push(value as u8);
 }
 
-/// The manifest of a workload beside its component `FILE`; none if it asks for what manifests of this
-/// program do not say.
+/// Returns the manifest for a workload whose component is in `WORKLOAD.wasm`, or `None` if the workload uses
+/// settings that this generator does not support.
 pub fn manifest(deploy: &Deploy) -> Option<String> {
     let plain = deploy.policy.is_empty()
         && deploy.partition.is_none()
@@ -54,7 +55,7 @@ pub fn manifest(deploy: &Deploy) -> Option<String> {
         "apiVersion: orbweave.dev/v1alpha1\nkind: Service\nmetadata: {{ name: {workload}{namespace} }}\nspec:\n  \
          component: {workload}.wasm\n  version: 1.0.{release}\n  replicas: {replicas}\n  resources: {{ cpu: {cpu_milli}m"
     );
-    // Writing to a text never fails.
+    // Writing to a `String` never fails.
     let _ = match deploy.power_milliwatt {
         Some(power) => writeln!(text, ", power: {power}mW }}"),
         None => writeln!(text, " }}"),

@@ -1,96 +1,96 @@
-//! The same scenario on real processes: what is done to them when, and how long things took by what
-//! they tell. Sans-IO as all of this crate; the program `simnet emulate` starts the processes.
+//! Translates a scenario into steps for real processes, and derives timings from their events. Like the rest
+//! of this crate it is sans-IO; `simnet emulate` starts the processes.
 //!
-//! Not everything that a simulated host can suffer can be done to a real one. [`Script`] names what it
-//! leaves out.
+//! Some simulated faults cannot be applied to a real process. [`Script`] lists those that it omits.
 
 mod layout;
 mod manifest;
+mod node_event;
 mod times;
-mod told;
 
 pub use layout::Layout;
 pub use manifest::{Component, manifest};
+pub use node_event::{TimesOfRun, Told};
 pub use times::Times;
-pub use told::{TimesOfRun, Told};
 
 use crate::schedule::{Action, Deploy, Expect, Hosts, Place, Schedule, ServiceLine};
 use std::collections::BTreeMap;
 
-/// Processes that one machine carries.
+/// Maximum number of node processes on one machine.
 pub const PROCESSES_MAX: usize = 64;
 
-/// What is done to real processes.
+/// An action applied to real processes.
 #[derive(Debug, Clone)]
 pub enum Step {
-    /// A process is killed.
+    /// Kills a host's process.
     Kill(usize),
-    /// It is started again.
+    /// Restarts a host's process.
     Start(usize),
-    /// It is told to leave.
+    /// Shuts a host down gracefully.
     Leave(usize),
-    /// It stands still.
+    /// Suspends a host's process.
     Freeze(usize),
-    /// It goes on.
+    /// Resumes a suspended process.
     Thaw(usize),
-    /// One that runs something is killed, and started again after so many milliseconds.
+    /// Kills a host that runs a replica, and restarts it after the given number of milliseconds.
     KillSomebody(u64),
-    /// The links are like this from now on.
+    /// Applies a new link layout.
     Links(Box<Layout>),
-    /// A workload is handed in at a host, or at the next one that is up.
+    /// Deploys a workload through a host, or through the next running host if it is stopped.
     Deploy(usize, Box<Deploy>),
-    /// A command is run on a host, or on the next one that is up.
+    /// Runs a command on a host, or on the next running host if it is stopped.
     Command(usize, Vec<String>),
-    /// Something must hold.
+    /// Checks an expectation.
     Expect(Expect),
 }
 
-/// What happens in a scenario, as far as it can be done to real processes.
+/// The parts of a scenario that can be applied to real processes.
 #[derive(Debug, Clone)]
 pub struct Script {
-    /// The links at first.
+    /// The initial link layout.
     pub links: Layout,
-    /// Milliseconds from the beginning, in order, and what is done then.
+    /// The steps in order, each with its time in milliseconds from the start.
     pub steps: Vec<(u64, Step)>,
-    /// What must hold at the end.
+    /// Expectations to check at the end.
     pub at_end: Vec<Expect>,
-    /// What is left out, in words.
+    /// Descriptions of the parts of the scenario that were omitted.
     pub left_out: Vec<String>,
 }
 
 impl Script {
-    /// The script of a scenario. An error is what no process could stand for.
+    /// Builds the script for a scenario. Fails if its hosts cannot be run as real processes.
     pub fn of(schedule: &Schedule) -> Result<Self, String> {
         let names = schedule.host_names();
         if names.len() > PROCESSES_MAX {
             return Err(format!(
-                "{} hosts are too many for one machine: at most {PROCESSES_MAX}",
+                "{} hosts are too many for one machine: the limit is {PROCESSES_MAX}",
                 names.len()
             ));
         }
         if schedule.hosts.iter().any(|group| group.place == Place::Orbit) {
             let help =
                 "simulate them, or start nodes with `orbweave up --links` and a file that has their orbits";
-            return Err(format!("satellites wait hours for their passes: {help}"));
+            return Err(format!("cannot emulate satellites, whose passes are hours apart: {help}"));
         }
         if schedule.hosts.iter().any(|group| group.island > 0 || group.islands > 1) {
-            return Err("meshes side by side are only simulated: leave out `island`".to_owned());
+            return Err("multiple independent meshes can only be simulated: remove `island`".to_owned());
         }
-        let mut left_out: Vec<String> = schedule.hosts.iter().flat_map(clocks_and_versions).collect();
-        let places: BTreeMap<&str, usize> = names.iter().enumerate().map(|(i, name)| (&**name, i)).collect();
+        let mut left_out: Vec<String> = schedule.hosts.iter().flat_map(unsupported_settings).collect();
+        let host_indices: BTreeMap<&str, usize> =
+            names.iter().enumerate().map(|(i, name)| (&**name, i)).collect();
         let mut links = Layout::of(schedule);
-        let at_first = links.clone();
+        let initial_links = links.clone();
         let mut steps: Vec<(u64, Step)> = Vec::new();
-        // What is expected at the moment of an event is expected before it.
+        // An expectation with the same time as an event is checked before the event.
         let timed =
             schedule.expectations.iter().filter_map(|e| Some((e.at_ms?, Step::Expect(e.that.clone()))));
         steps.extend(timed);
         for event in &schedule.events {
             let hosts: Vec<usize> =
-                event.action.hosts().iter().filter_map(|name| places.get(name).copied()).collect();
-            match steps_of(&event.action, &hosts, &mut links) {
-                Some(of_event) => steps.extend(of_event.into_iter().map(|step| (event.at_ms, step))),
-                None => left_out.push(format!("at {} ms: {}", event.at_ms, word(&event.action))),
+                event.action.hosts().iter().filter_map(|name| host_indices.get(name).copied()).collect();
+            match action_to_steps(&event.action, &hosts, &mut links) {
+                Some(event_steps) => steps.extend(event_steps.into_iter().map(|step| (event.at_ms, step))),
+                None => left_out.push(format!("at {} ms: {}", event.at_ms, action_keyword(&event.action))),
             }
         }
         if let Some(kills) = &schedule.kills {
@@ -99,16 +99,17 @@ impl Script {
         }
         steps.sort_by_key(|(at_ms, _)| *at_ms);
         let at_end = schedule.expectations.iter().filter(|e| e.at_ms.is_none()).map(|e| e.that.clone());
-        Ok(Self { links: at_first, steps, at_end: at_end.collect(), left_out })
+        Ok(Self { links: initial_links, steps, at_end: at_end.collect(), left_out })
     }
 }
 
-/// What an action is for processes; none, if they cannot suffer it. `hosts` are those that it names.
-fn steps_of(action: &Action, hosts: &[usize], links: &mut Layout) -> Option<Vec<Step>> {
+/// Translates an action into steps, or returns `None` if it cannot be applied to real processes. `hosts` are
+/// the hosts that the action names.
+fn action_to_steps(action: &Action, hosts: &[usize], links: &mut Layout) -> Option<Vec<Step>> {
     let each = |step: fn(usize) -> Step| Some(hosts.iter().map(|host| step(*host)).collect());
-    let command = |words: &[&str]| {
-        let words = words.iter().map(|word| (*word).to_owned()).collect();
-        Some(vec![Step::Command(*hosts.last()?, words)])
+    let command = |args: &[&str]| {
+        let args = args.iter().map(|word| (*word).to_owned()).collect();
+        Some(vec![Step::Command(*hosts.last()?, args)])
     };
     let changed = |links: &Layout| Some(vec![Step::Links(Box::new(links.clone()))]);
     match action {
@@ -158,8 +159,8 @@ fn steps_of(action: &Action, hosts: &[usize], links: &mut Layout) -> Option<Vec<
     }
 }
 
-/// The word for an action in a scenario file.
-fn word(action: &Action) -> String {
+/// Returns the keyword for an action in a scenario file.
+fn action_keyword(action: &Action) -> String {
     match serde_json::to_value(action) {
         Ok(serde_json::Value::Object(fields)) => fields.keys().next().cloned().unwrap_or_default(),
         Ok(serde_json::Value::String(word)) => word,
@@ -167,14 +168,15 @@ fn word(action: &Action) -> String {
     }
 }
 
-/// What is said of hosts that processes of one machine have in common.
-fn clocks_and_versions(group: &Hosts) -> Vec<String> {
-    let said = [
+/// Lists the clock, version and certificate settings of a host group that cannot be emulated, because
+/// processes on one machine share them.
+fn unsupported_settings(group: &Hosts) -> Vec<String> {
+    let settings = [
         ("skew-ms", group.skew_ms != 0),
         ("drift-ppm", group.drift_ppm != 0),
         ("previous-version", group.previous_version),
         ("certified-hours-ago", group.certified_hours_ago.is_some()),
     ];
-    let said = said.iter().filter(|(_, is_said)| *is_said);
-    said.map(|(field, _)| format!("hosts {}: {field}", group.name)).collect()
+    let settings = settings.iter().filter(|(_, is_set)| *is_set);
+    settings.map(|(field, _)| format!("hosts {}: {field}", group.name)).collect()
 }

@@ -1,31 +1,31 @@
-//! How long things took, by what nodes tell: the same for simulated and for real ones.
+//! Derives timings from node events, in the same way for simulated and real nodes.
 
 use super::Told;
 use crate::run::Quantiles;
 use crate::schedule::Expect;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A component that came faster was there already.
+/// Minimum fetch time that counts as a transfer. A faster fetch means that the component was already local.
 const FETCHED_MS_MIN: u64 = 5;
 
-/// Takes what nodes tell in order of time.
+/// Accumulator of failover, transfer and propagation times. It expects events in chronological order.
 #[derive(Debug, Clone, Default)]
 pub struct Times {
     up_since: BTreeMap<usize, u64>,
-    /// When each specification was handed in, and who knows it.
+    /// When each specification was first accepted, and the hosts that have accepted it.
     accepted: BTreeMap<String, (u64, BTreeSet<usize>)>,
     running: BTreeMap<(String, u32), BTreeSet<usize>>,
-    /// Slots that ran on a host that died, and since when they run nowhere.
+    /// Slots that have not run since their host was killed, and the time of the kill.
     lost: BTreeMap<(String, u32), u64>,
-    failover: Vec<u64>,
-    transfer: Vec<u64>,
-    news: Vec<u64>,
+    failover_ms: Vec<u64>,
+    transfer_ms: Vec<u64>,
+    propagation_ms: Vec<u64>,
 }
 
 impl Times {
-    /// A host tells something, by a clock that all have in common.
-    pub fn hear(&mut self, at_ms: u64, host: usize, told: Told) {
-        match told {
+    /// Records an event from a host. `at_ms` must come from a clock that all hosts share.
+    pub fn hear(&mut self, at_ms: u64, host: usize, event: Told) {
+        match event {
             Told::Up => drop(self.up_since.insert(host, at_ms)),
             Told::Killed => {
                 self.up_since.remove(&host);
@@ -35,20 +35,20 @@ impl Times {
                     }
                 }
             }
-            Told::Accepted(what) => {
-                let (since, known) = self.accepted.entry(what).or_insert((at_ms, BTreeSet::new()));
-                // One that was off meanwhile heard it late, and no link is to blame.
+            Told::Accepted(spec) => {
+                let (since, known) = self.accepted.entry(spec).or_insert((at_ms, BTreeSet::new()));
+                // Skip hosts that were stopped in the meantime: their delay is not caused by the network.
                 let was_up = self.up_since.get(&host).is_some_and(|up| up <= since);
                 if known.insert(host) && known.len() > 1 && was_up {
-                    self.news.push(at_ms.saturating_sub(*since));
+                    self.propagation_ms.push(at_ms.saturating_sub(*since));
                 }
             }
-            Told::Fetched(took_ms) if took_ms >= FETCHED_MS_MIN => self.transfer.push(took_ms),
+            Told::Fetched(took_ms) if took_ms >= FETCHED_MS_MIN => self.transfer_ms.push(took_ms),
             Told::Fetched(_) => {}
             Told::Started(workload, slot) => {
                 let slot = (workload, slot);
                 if let Some(since) = self.lost.remove(&slot) {
-                    self.failover.push(at_ms.saturating_sub(since));
+                    self.failover_ms.push(at_ms.saturating_sub(since));
                 }
                 self.running.entry(slot).or_default().insert(host);
             }
@@ -60,65 +60,74 @@ impl Times {
         }
     }
 
-    /// Adds what another run took.
+    /// Adds the measurements of another run.
     pub fn absorb(&mut self, other: &Self) {
-        self.failover.extend(&other.failover);
-        self.transfer.extend(&other.transfer);
-        self.news.extend(&other.news);
+        self.failover_ms.extend(&other.failover_ms);
+        self.transfer_ms.extend(&other.transfer_ms);
+        self.propagation_ms.extend(&other.propagation_ms);
     }
 
-    /// Hosts that run something.
+    /// Returns the hosts that run at least one replica.
     pub fn holders(&self) -> BTreeSet<usize> {
         self.running.values().flatten().copied().collect()
     }
 
-    /// On how many hosts each slot of a workload runs that ever ran.
-    fn slots<'a>(&'a self, workload: &'a str) -> impl Iterator<Item = (u32, usize)> + 'a {
-        let of = move |((name, slot), hosts): (&'a (String, u32), &'a BTreeSet<usize>)| {
+    /// Returns each slot of a workload that has ever run, with the number of hosts that currently run it.
+    fn hosts_per_slot<'a>(&'a self, workload: &'a str) -> impl Iterator<Item = (u32, usize)> + 'a {
+        let select = move |((name, slot), hosts): (&'a (String, u32), &'a BTreeSet<usize>)| {
             (name == workload).then_some((*slot, hosts.len()))
         };
-        self.running.iter().filter_map(of)
+        self.running.iter().filter_map(select)
     }
 
-    /// Whether something that a scenario expects is so now; none, if that cannot be told from times.
-    pub fn holds(&self, that: &Expect) -> Option<Result<(), String>> {
-        Some(match that {
+    /// Checks an expectation against the current state. Returns `None` if the recorded events cannot decide
+    /// it.
+    pub fn holds(&self, expectation: &Expect) -> Option<Result<(), String>> {
+        Some(match expectation {
             Expect::Placed { workload, replicas } => {
-                let runs: Vec<(u32, usize)> = self.slots(workload).filter(|(_, hosts)| *hosts > 0).collect();
+                let runs: Vec<(u32, usize)> =
+                    self.hosts_per_slot(workload).filter(|(_, hosts)| *hosts > 0).collect();
                 let is_placed = runs.len() == *replicas as usize && runs.iter().all(|(_, hosts)| *hosts == 1);
-                let why =
-                    || format!("{workload} runs so often, by slot: {runs:?}; {replicas} slots should once");
+                let why = || {
+                    format!(
+                        "{workload} has these (slot, instance count) pairs: {runs:?}; expected {replicas} \
+                         slots with one instance each"
+                    )
+                };
                 is_placed.then_some(()).ok_or_else(why)
             }
-            Expect::Gone { workload } => match self.slots(workload).find(|(_, hosts)| *hosts > 0) {
+            Expect::Gone { workload } => match self.hosts_per_slot(workload).find(|(_, hosts)| *hosts > 0) {
                 Some((slot, _)) => Err(format!("{workload}/{slot} still runs")),
                 None => Ok(()),
             },
             Expect::Running { workload, least, most } => {
-                let runs = self.slots(workload).map(|(_, hosts)| hosts).sum::<usize>() as u32;
-                let is_so = (*least..=*most).contains(&runs);
-                is_so
-                    .then_some(())
-                    .ok_or_else(|| format!("{runs} instances of {workload} run, not {least} to {most}"))
+                let runs = self.hosts_per_slot(workload).map(|(_, hosts)| hosts).sum::<usize>() as u32;
+                let is_in_range = (*least..=*most).contains(&runs);
+                is_in_range.then_some(()).ok_or_else(|| {
+                    format!("{runs} instances of {workload} are running, expected {least} to {most}")
+                })
             }
-            Expect::Recovered { p50_ms, p99_ms } => self.failover().within("recovery", *p50_ms, *p99_ms),
+            Expect::Recovered { p50_ms, p99_ms } => {
+                self.failover().check_limits("recovery", *p50_ms, *p99_ms)
+            }
             _ => return None,
         })
     }
 
-    /// Milliseconds from a death until what ran there ran again.
+    /// Returns the times in milliseconds from a host's failure until its slots ran again.
     pub fn failover(&self) -> Quantiles {
-        Quantiles::of(self.failover.clone())
+        Quantiles::from_samples(self.failover_ms.clone())
     }
 
-    /// Milliseconds that a component took to a host that lacked it.
+    /// Returns the times in milliseconds to transfer a component to a host that lacked it.
     pub fn transfer(&self) -> Quantiles {
-        Quantiles::of(self.transfer.clone())
+        Quantiles::from_samples(self.transfer_ms.clone())
     }
 
-    /// Milliseconds from the first node that knew a specification to each other one.
+    /// Returns the propagation times of specifications in milliseconds, from the first node to each other
+    /// node.
     pub fn news(&self) -> Quantiles {
-        Quantiles::of(self.news.clone())
+        Quantiles::from_samples(self.propagation_ms.clone())
     }
 }
 
@@ -127,13 +136,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_time_is_measured_from_what_began_it() {
+    fn each_duration_is_measured_from_its_triggering_event() {
         let mut times = Times::default();
         let slot = |n| ("app".to_owned(), n);
         let started = |n| Told::Started(slot(n).0, n);
         (0..3).for_each(|host| times.hear(0, host, Told::Up));
         let accepted = || Told::Accepted("app generation 1".to_owned());
-        for (at, host, told) in [
+        for (at, host, event) in [
             (10, 0, accepted()),
             (12, 1, accepted()),
             (30, 1, Told::Fetched(17)),
@@ -149,16 +158,16 @@ mod tests {
             (180, 0, Told::Up),
             (190, 2, accepted()),
         ] {
-            times.hear(at, host, told);
+            times.hear(at, host, event);
         }
-        let median = |of: Quantiles| of.p50;
-        assert_eq!(median(times.failover()), Some(60), "slot 1 ran on at host 2");
+        let median = |quantiles: Quantiles| quantiles.p50;
+        assert_eq!(median(times.failover()), Some(60), "slot 1 kept running on host 2");
         assert_eq!(median(times.transfer()), Some(17));
         assert_eq!((times.news().p50, times.news().p99), (Some(2), Some(180)));
         assert_eq!(times.holders(), BTreeSet::from([2]));
         let holds = |replicas| times.holds(&Expect::Placed { workload: "app".into(), replicas });
         assert_eq!(holds(2), Some(Ok(())));
-        assert!(holds(3).is_some_and(|told| told.is_err()));
+        assert!(holds(3).is_some_and(|event| event.is_err()));
         assert_eq!(times.holds(&Expect::MembersAgree), None);
     }
 }

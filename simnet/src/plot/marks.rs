@@ -1,35 +1,35 @@
-//! What happened, by what it happened to.
+//! Groups the events of a run into rows of markers, by the kind of thing they affect.
 
 use super::recording::Recording;
 use crate::schedule::{Action, Schedule};
 
-/// One thing that happened.
+/// A marker for one event on the timeline.
 #[derive(Debug)]
 pub(super) struct Mark {
     pub at_ms: u64,
     pub class: &'static str,
-    pub words: String,
+    pub tooltip: String,
 }
 
-/// Rows of what happened; one of which there was nothing is left out.
-pub(super) fn marks(schedule: &Schedule, seen: &Recording) -> Vec<(&'static str, Vec<Mark>)> {
+/// Returns the rows of event markers. Empty rows are omitted.
+pub(super) fn event_rows(schedule: &Schedule, recording: &Recording) -> Vec<(&'static str, Vec<Mark>)> {
     const ROWS: [&str; 6] = ["power", "links", "weather", "machines", "enemies", "people"];
     let mut rows: Vec<(&'static str, Vec<Mark>)> = ROWS.map(|name| (name, Vec::new())).into();
-    let mut put = |row: &str, at_ms: u64, class: &'static str, words: String| {
+    let mut put = |row: &str, at_ms: u64, class: &'static str, tooltip: String| {
         if let Some((_, marks)) = rows.iter_mut().find(|(name, _)| *name == row) {
-            marks.push(Mark { at_ms, class, words });
+            marks.push(Mark { at_ms, class, tooltip });
         }
     };
-    // Deaths and starts as they were: kills are not among the events, and not each event
-    // takes effect.
-    for (at, host) in &seen.deaths {
-        put("power", *at, "bad", format!("{host} loses its power"));
+    // Use the recorded crashes and starts: periodic kills are not among the schedule's events, and not every
+    // event takes effect.
+    for (at, host) in &recording.deaths {
+        put("power", *at, "bad", format!("{host} loses power"));
     }
-    for (at, host) in &seen.starts {
+    for (at, host) in &recording.starts {
         put("power", *at, "good", format!("{host} starts"));
     }
     for event in &schedule.events {
-        if let Some((row, class)) = kind_of(&event.action) {
+        if let Some((row, class)) = row_and_class(&event.action) {
             put(row, event.at_ms, class, format!("{:?}", event.action));
         }
     }
@@ -37,8 +37,8 @@ pub(super) fn marks(schedule: &Schedule, seen: &Recording) -> Vec<(&'static str,
     rows
 }
 
-/// In which row an action is told, and in which colour; none for what is seen otherwise.
-fn kind_of(action: &Action) -> Option<(&'static str, &'static str)> {
+/// Returns the row and CSS class for an action, or `None` if it is plotted from the recording instead.
+fn row_and_class(action: &Action) -> Option<(&'static str, &'static str)> {
     Some(match action {
         Action::Crash(_) | Action::Start(_) => return None,
         Action::Replace { .. } => ("power", "good"),
@@ -61,7 +61,7 @@ fn kind_of(action: &Action) -> Option<(&'static str, &'static str)> {
         | Action::Cordon { .. }
         | Action::Quota { .. }
         | Action::RevokePublisher { .. } => ("people", "people"),
-        // Disks, clocks, executors, and hosts that stand still.
+        // Faults of disks, clocks and executors, and frozen hosts.
         _ => ("machines", "bad"),
     })
 }

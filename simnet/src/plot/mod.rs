@@ -1,8 +1,6 @@
-//! One run as a picture: what happened, who saw whom, what ran, what was sent, and how
-//! long it took until what died ran again, on one axis of time.
+//! Plots one run as an SVG timeline of events, membership views, replicas, traffic and recovery times.
 //!
-//! The picture is drawn from outside, as checkers see a run, and the same seed gives the
-//! same bytes.
+//! The plot is recorded from outside the nodes, like a checker, and the same seed produces the same bytes.
 //!
 //! ```
 //! use orbweave_simnet::{FaultOptions, Schedule, plot};
@@ -24,21 +22,21 @@ use recording::{Recorder, Recording};
 use std::cell::RefCell;
 use std::rc::Rc;
 
-/// A run and its picture.
+/// The report and the plot of a run.
 #[derive(Debug)]
 pub struct Story {
-    /// What the run showed.
+    /// The run's report.
     pub report: Report,
-    /// The picture.
+    /// The plot, as an SVG document.
     pub svg: String,
 }
 
-/// Runs a schedule and draws what happened.
+/// Runs a schedule and plots the run.
 pub fn story(schedule: Schedule, seed: u64) -> Story {
     story_of(Run::of(schedule, seed))
 }
 
-/// Executes a run and draws what happened.
+/// Executes a run and plots it.
 #[doc(hidden)]
 pub fn story_of(run: Run) -> Story {
     let recording = Rc::new(RefCell::new(Recording::default()));

@@ -1,9 +1,9 @@
-//! The panels of a picture, one below the other.
+//! Draws the panels of a plot, stacked vertically.
 
-use super::axis::{LEFT, RIGHT, Scale, Time, WIDTH, tenths};
-use super::marks::{Mark, marks};
-use super::recording::{From, Recording, State};
-use super::style::{SHEET, STATES, class_of, words_of};
+use super::axis::{LEFT_MARGIN, RIGHT_MARGIN, Scale, TimeAxis, WIDTH, round_to_tenth};
+use super::marks::{Mark, event_rows};
+use super::recording::{HostState, Recording, Timestamped};
+use super::style::{STATES, STYLE_SHEET, state_class, state_label};
 use crate::run::{Recovery, Report};
 use crate::schedule::Schedule;
 use std::collections::BTreeMap;
@@ -11,273 +11,294 @@ use svg::node::element::path::Data;
 use svg::node::element::{Circle, Group, Line, Path, Rectangle, Style, Text, Title};
 use svg::{Document, Node};
 
-/// Height of the heading of a panel, and below each.
-const HEAD: f64 = 22.0;
-const GAP: f64 = 18.0;
-/// Height of the panels that are curves.
-const CURVE: f64 = 110.0;
-/// Height of one workload's row, and how many are drawn.
-const WORKLOAD: f64 = 36.0;
+/// Height of a panel's heading, in pixels.
+const HEADING_HEIGHT: f64 = 22.0;
+const PANEL_GAP: f64 = 18.0;
+/// Height of a line chart panel.
+const CHART_HEIGHT: f64 = 110.0;
+/// Height of one workload's row.
+const WORKLOAD_ROW_HEIGHT: f64 = 36.0;
 const WORKLOADS_MAX: usize = 16;
-/// All lanes of hosts together, and one of them at most and at least.
-const LANES: f64 = 420.0;
-const LANE: (f64, f64) = (3.0, 15.0);
-/// A name needs so much room; lanes that are lower are named now and then.
-const NAMED_LANE: f64 = 11.0;
-/// Height of a curve of which there is nothing.
-const NOTHING: f64 = 14.0;
-/// Width of the name of a moment.
-const MOMENT: f64 = 62.0;
-/// What was sent is averaged over so many looks.
-const WINDOW: usize = 5;
+/// Target total height of all host lanes. Each lane's height is clamped to `LANE_HEIGHT_RANGE`.
+const LANES_TOTAL_HEIGHT: f64 = 420.0;
+const LANE_HEIGHT_RANGE: (f64, f64) = (3.0, 15.0);
+/// Height that a lane's label needs. If lanes are narrower, only some are labelled.
+const LANE_LABEL_HEIGHT: f64 = 11.0;
+/// Height of a chart that has no data.
+const EMPTY_CHART_HEIGHT: f64 = 14.0;
+/// Width of the label of a phase marker.
+const PHASE_LABEL_WIDTH: f64 = 62.0;
+/// Number of samples over which traffic is averaged.
+const TRAFFIC_WINDOW_SAMPLES: usize = 5;
 
-/// Draws a run.
-pub(super) fn draw(schedule: &Schedule, report: &Report, seen: &Recording) -> String {
+/// Renders a run as an SVG document.
+pub(super) fn draw(schedule: &Schedule, report: &Report, recording: &Recording) -> String {
     let end_ms = (report.virtual_s * 1_000.0) as u64;
-    let mut page =
-        Page { time: Time { end_ms }, y: 0.0, panels: Vec::new(), back: Group::new(), front: Group::new() };
-    page.title(report);
-    page.happenings(schedule, seen);
-    page.hosts(schedule, seen);
-    page.workloads(seen);
-    page.sent(seen);
-    page.recoveries(report);
-    page.finished(schedule, report)
+    let mut page = Page {
+        time: TimeAxis { end_ms },
+        y: 0.0,
+        panels: Vec::new(),
+        background: Group::new(),
+        foreground: Group::new(),
+    };
+    page.draw_title(report);
+    page.draw_events(schedule, recording);
+    page.draw_membership(schedule, recording);
+    page.draw_workloads(recording);
+    page.draw_traffic(recording);
+    page.draw_recoveries(report);
+    page.finish(schedule, report)
 }
 
-/// A picture as it grows downwards.
+/// A plot under construction, drawn from top to bottom.
 struct Page {
-    time: Time,
+    time: TimeAxis,
     y: f64,
-    /// From where to where each panel goes.
+    /// The top and bottom y coordinates of each panel.
     panels: Vec<(f64, f64)>,
-    /// What lies behind the grid, and before it.
-    back: Group,
-    front: Group,
+    /// The background layer, which holds the panels and the grid.
+    background: Group,
+    foreground: Group,
 }
 
 impl Page {
-    fn title(&mut self, report: &Report) {
+    fn draw_title(&mut self, report: &Report) {
         let Report { scenario, seed, nodes, virtual_s, .. } = report;
-        self.text(LEFT, 26.0, "title", format!("{scenario}, seed {seed}"));
+        self.draw_text(LEFT_MARGIN, 26.0, "title", format!("{scenario}, seed {seed}"));
         let rest = match (&report.unconverged, report.converged_after) {
-            (Some(why), _) => format!("not well in the end: {why}"),
-            (None, Some(took)) => format!("all was well {:.1} s after all was mended", took.as_secs_f64()),
-            (None, None) => "ended with the first violation".to_owned(),
+            (Some(why), _) => format!("did not converge: {why}"),
+            (None, Some(took)) => format!("converged {:.1} s after healing", took.as_secs_f64()),
+            (None, None) => "stopped at the first violation".to_owned(),
         };
         let violations = match report.violations.len() {
             0 => "no violation".to_owned(),
             count => format!("{count} violations (red lines)"),
         };
-        let words = format!("{nodes} hosts, {virtual_s:.0} s of virtual time; {violations}; {rest}");
-        self.text(LEFT, 44.0, "muted", words);
+        let label = format!("{nodes} hosts, {virtual_s:.0} s of virtual time; {violations}; {rest}");
+        self.draw_text(LEFT_MARGIN, 44.0, "muted", label);
         self.y = 60.0;
     }
 
-    /// Begins a panel; gives where its content begins.
-    fn panel(&mut self, name: &str, height: f64, legend: &[(&'static str, &str)]) -> f64 {
-        self.y += HEAD;
-        self.text(LEFT, self.y - 7.0, "head", name);
-        let mut right = WIDTH - RIGHT;
-        for (class, words) in legend.iter().rev() {
-            // Letters are some six pixels wide.
-            right -= words.chars().count() as f64 * 6.0;
-            self.text(right, self.y - 7.0, "muted", *words);
+    /// Starts a panel and returns the y coordinate of its content.
+    fn start_panel(&mut self, name: &str, height: f64, legend: &[(&'static str, &str)]) -> f64 {
+        self.y += HEADING_HEIGHT;
+        self.draw_text(LEFT_MARGIN, self.y - 7.0, "head", name);
+        let mut right = WIDTH - RIGHT_MARGIN;
+        for (class, label) in legend.iter().rev() {
+            // Characters are about six pixels wide.
+            right -= label.chars().count() as f64 * 6.0;
+            self.draw_text(right, self.y - 7.0, "muted", *label);
             right -= 15.0;
-            self.front.append(sample(class, right, self.y - 16.0));
+            self.foreground.append(legend_swatch(class, right, self.y - 16.0));
             right -= 14.0;
         }
         let top = self.y;
-        self.back.append(rectangle("panel", LEFT, top, WIDTH - LEFT - RIGHT, height));
+        self.background.append(rectangle(
+            "panel",
+            LEFT_MARGIN,
+            top,
+            WIDTH - LEFT_MARGIN - RIGHT_MARGIN,
+            height,
+        ));
         for s in self.time.ticks() {
             let x = self.time.x(s * 1_000);
-            self.back.append(line("grid", (x, top), (x, top + height)));
+            self.background.append(line("grid", (x, top), (x, top + height)));
         }
-        self.y += height + GAP;
+        self.y += height + PANEL_GAP;
         self.panels.push((top, top + height));
         top
     }
 
-    fn happenings(&mut self, schedule: &Schedule, seen: &Recording) {
-        const ROW: f64 = 17.0;
-        let rows = marks(schedule, seen);
+    fn draw_events(&mut self, schedule: &Schedule, recording: &Recording) {
+        const ROW_HEIGHT: f64 = 17.0;
+        let rows = event_rows(schedule, recording);
         let legend = [
-            ("bad", "goes wrong"),
-            ("good", "is mended"),
-            ("people", "people"),
-            ("band", "some link is cut, or the weather is bad"),
+            ("bad", "fault"),
+            ("good", "repair"),
+            ("people", "operator action"),
+            ("band", "a link is cut or degraded"),
         ];
-        let top = self.panel("What happens", ROW * rows.len() as f64, &legend);
-        let bands = [("links", &seen.cut), ("weather", &seen.weather)];
-        for ((name, all), y) in rows.into_iter().zip((0..).map(|k| top + ROW * f64::from(k))) {
-            self.text(LEFT - 8.0, y + 12.5, "right", name);
-            for (_, changes) in bands.iter().filter(|(of, _)| *of == name) {
-                self.spans(changes, |on| on.then_some("band"), y + 2.0, ROW - 4.0);
+        let top = self.start_panel("Events", ROW_HEIGHT * rows.len() as f64, &legend);
+        let bands = [("links", &recording.cut), ("weather", &recording.degraded)];
+        for ((name, all), y) in rows.into_iter().zip((0..).map(|k| top + ROW_HEIGHT * f64::from(k))) {
+            self.draw_text(LEFT_MARGIN - 8.0, y + 12.5, "right", name);
+            for (_, changes) in bands.iter().filter(|(row, _)| *row == name) {
+                self.draw_spans(changes, |on| on.then_some("band"), y + 2.0, ROW_HEIGHT - 4.0);
             }
-            for Mark { at_ms, class, words } in all {
+            for Mark { at_ms, class, tooltip: label } in all {
                 let x = self.time.x(at_ms);
-                let tick = line(class, (x, y + 3.0), (x, y + ROW - 3.0));
-                self.front.append(tick.add(Title::new(format!("{:.1} s: {words}", at_ms as f64 / 1_000.0))));
+                let tick = line(class, (x, y + 3.0), (x, y + ROW_HEIGHT - 3.0));
+                self.foreground
+                    .append(tick.add(Title::new(format!("{:.1} s: {label}", at_ms as f64 / 1_000.0))));
             }
         }
     }
 
-    fn hosts(&mut self, schedule: &Schedule, seen: &Recording) {
+    fn draw_membership(&mut self, schedule: &Schedule, recording: &Recording) {
         let names = schedule.host_names();
-        let lane = (LANES / names.len().max(1) as f64).clamp(LANE.0, LANE.1);
-        let legend = STATES.map(|state| (class_of(state), words_of(state)));
-        let name = format!("Membership: whether each of {} hosts knows which others are up", names.len());
+        let lane =
+            (LANES_TOTAL_HEIGHT / names.len().max(1) as f64).clamp(LANE_HEIGHT_RANGE.0, LANE_HEIGHT_RANGE.1);
+        let legend = STATES.map(|state| (state_class(state), state_label(state)));
+        let name =
+            format!("Membership: how accurately each of {} hosts sees which others are up", names.len());
         // The legend has a line of its own.
-        self.text(LEFT, self.y + HEAD - 7.0, "head", name);
-        self.y += HEAD - 5.0;
-        let top = self.panel("", lane * names.len() as f64, &legend);
-        let every = (NAMED_LANE / lane).ceil() as usize;
-        for (i, (name, changes)) in names.iter().zip(&seen.hosts).enumerate() {
+        self.draw_text(LEFT_MARGIN, self.y + HEADING_HEIGHT - 7.0, "head", name);
+        self.y += HEADING_HEIGHT - 5.0;
+        let top = self.start_panel("", lane * names.len() as f64, &legend);
+        let every = (LANE_LABEL_HEIGHT / lane).ceil() as usize;
+        for (i, (name, changes)) in names.iter().zip(&recording.hosts).enumerate() {
             let y = top + lane * i as f64;
             if i % every.max(1) == 0 {
-                self.text(LEFT - 8.0, y + lane / 2.0 + 4.0, "right", name);
+                self.draw_text(LEFT_MARGIN - 8.0, y + lane / 2.0 + 4.0, "right", name);
             }
             let gap = if lane > 5.0 { 1.0 } else { 0.0 };
-            self.spans(changes, |state: State| Some(class_of(state)), y, lane - gap);
+            self.draw_spans(changes, |state: HostState| Some(state_class(state)), y, lane - gap);
         }
     }
 
-    /// Stretches of time, each with what held in it.
-    fn spans<T: Copy>(
+    /// Draws a bar for each interval between two changes, styled by the value during that interval.
+    fn draw_spans<T: Copy>(
         &mut self,
-        changes: &[From<T>],
+        changes: &[Timestamped<T>],
         class: impl Fn(T) -> Option<&'static str>,
         y: f64,
         height: f64,
     ) {
-        // One path a class: much shorter than a rectangle a stretch.
+        // One path per class is much shorter than one rectangle per interval.
         let mut paths: BTreeMap<&'static str, Data> = BTreeMap::new();
         for (at, (from, value)) in changes.iter().enumerate() {
             let until = changes.get(at + 1).map_or(self.time.end_ms, |(next, _)| *next);
             let Some(class) = class(*value) else { continue };
             let (from, until) = (self.time.x(*from), self.time.x(until));
-            let path = paths.remove(class).unwrap_or_default().move_to((from, tenths(y)));
-            let path = path.horizontal_line_to(until).vertical_line_by(tenths(height));
+            let path = paths.remove(class).unwrap_or_default().move_to((from, round_to_tenth(y)));
+            let path = path.horizontal_line_to(until).vertical_line_by(round_to_tenth(height));
             paths.insert(class, path.horizontal_line_to(from).close());
         }
         for (class, data) in paths {
-            self.front.append(path(class, data));
+            self.foreground.append(path(class, data));
         }
     }
 
-    fn workloads(&mut self, seen: &Recording) {
-        let count = seen.workloads.len().min(WORKLOADS_MAX);
-        let legend = [("running", "replicas that run"), ("wanted", "replicas that are wanted")];
-        let more = seen.workloads.len() - count;
+    fn draw_workloads(&mut self, recording: &Recording) {
+        let count = recording.workloads.len().min(WORKLOADS_MAX);
+        let legend = [("running", "running replicas"), ("wanted", "desired replicas")];
+        let more = recording.workloads.len() - count;
         let name =
             if more == 0 { "Replicas".to_owned() } else { format!("Replicas ({more} more workloads)") };
-        let top = self.panel(&name, WORKLOAD * count.max(1) as f64, &legend);
-        for ((name, changes), k) in seen.workloads.iter().zip(0..count as u32) {
-            let most = changes.iter().map(|(_, (runs, wanted))| *runs.max(wanted)).max().unwrap_or(0).max(1);
-            let bottom = top + WORKLOAD * f64::from(k + 1) - 2.0;
-            let scale = Scale { bottom, height: WORKLOAD - 10.0, most: u64::from(most) };
-            self.text(LEFT - 8.0, bottom - 15.0, "right", name);
-            self.text(LEFT - 8.0, bottom - 2.0, "right muted", format!("0 to {most}"));
-            self.back.append(line("grid", (LEFT, bottom), (WIDTH - RIGHT, bottom)));
-            let mut running = steps(self.time, scale, changes, |(runs, _)| runs);
+        let top = self.start_panel(&name, WORKLOAD_ROW_HEIGHT * count.max(1) as f64, &legend);
+        for ((name, changes), k) in recording.workloads.iter().zip(0..count as u32) {
+            let max = changes.iter().map(|(_, (runs, wanted))| *runs.max(wanted)).max().unwrap_or(0).max(1);
+            let bottom = top + WORKLOAD_ROW_HEIGHT * f64::from(k + 1) - 2.0;
+            let scale = Scale { bottom, height: WORKLOAD_ROW_HEIGHT - 10.0, max: u64::from(max) };
+            self.draw_text(LEFT_MARGIN - 8.0, bottom - 15.0, "right", name);
+            self.draw_text(LEFT_MARGIN - 8.0, bottom - 2.0, "right muted", format!("0 to {max}"));
+            self.background.append(line("grid", (LEFT_MARGIN, bottom), (WIDTH - RIGHT_MARGIN, bottom)));
+            let mut running = step_path(self.time, scale, changes, |(runs, _)| runs);
             if let Some((first, _)) = changes.first() {
-                running = running.line_to((WIDTH - RIGHT, bottom)).line_to((self.time.x(*first), bottom));
+                running =
+                    running.line_to((WIDTH - RIGHT_MARGIN, bottom)).line_to((self.time.x(*first), bottom));
             }
-            self.front.append(path("running", running.close()));
-            self.front.append(path("wanted", steps(self.time, scale, changes, |(_, wanted)| wanted)));
+            self.foreground.append(path("running", running.close()));
+            self.foreground
+                .append(path("wanted", step_path(self.time, scale, changes, |(_, wanted)| wanted)));
         }
     }
 
-    fn sent(&mut self, seen: &Recording) {
-        let rates = rates(&seen.sent);
-        let most = rates.iter().map(|(_, (_, busiest))| *busiest).max().unwrap_or(0).max(1);
+    fn draw_traffic(&mut self, recording: &Recording) {
+        let rates = send_rates(&recording.bytes_sent);
+        let max = rates.iter().map(|(_, (_, busiest))| *busiest).max().unwrap_or(0).max(1);
         let legend = [("mean", "mean of all hosts"), ("busiest", "the busiest host")];
-        let top = self.panel("Sent, bytes a second and host, with all overhead", CURVE, &legend);
-        let scale = Scale { bottom: top + CURVE, height: CURVE - 8.0, most };
-        self.values(scale, |value| match value {
+        let top = self.start_panel(
+            "Traffic sent, in bytes per host per second, including all overhead",
+            CHART_HEIGHT,
+            &legend,
+        );
+        let scale = Scale { bottom: top + CHART_HEIGHT, height: CHART_HEIGHT - 8.0, max };
+        self.draw_value_axis(scale, |value| match value {
             0 => "0 B/s".to_owned(),
             value if value % 1_000 == 0 => format!("{} kB/s", value / 1_000),
             value => format!("{value} B/s"),
         });
-        let curve = |of: fn(&(u64, u64)) -> u64| {
-            let mut points = rates.iter().map(|(at, rate)| (self.time.x(*at), scale.y(of(rate))));
-            let first = points.next().unwrap_or((LEFT, scale.bottom));
+        let curve = |select: fn(&(u64, u64)) -> u64| {
+            let mut points = rates.iter().map(|(at, rate)| (self.time.x(*at), scale.y(select(rate))));
+            let first = points.next().unwrap_or((LEFT_MARGIN, scale.bottom));
             points.fold(Data::new().move_to(first), Data::line_to)
         };
         let (busiest, mean) = (curve(|(_, busiest)| *busiest), curve(|(mean, _)| *mean));
-        self.front.append(path("busiest", busiest));
-        self.front.append(path("mean", mean));
+        self.foreground.append(path("busiest", busiest));
+        self.foreground.append(path("mean", mean));
     }
 
-    fn recoveries(&mut self, report: &Report) {
-        let most = report.recoveries.iter().map(|recovery| recovery.ms).max().unwrap_or(0).max(1_000);
-        let legend = [("recovery", "a replica whose host died, by when that was")];
-        let of = match (report.recovery_ms.p50, report.recovery_ms.p99) {
+    fn draw_recoveries(&mut self, report: &Report) {
+        let max = report.recoveries.iter().map(|recovery| recovery.ms).max().unwrap_or(0).max(1_000);
+        let legend = [("recovery", "a replica whose host failed, at the time of failure")];
+        let heading = match (report.recovery_ms.p50, report.recovery_ms.p99) {
             (Some(p50), Some(p99)) => format!(
-                "Recovery, seconds until it ran again: {:.1} in the median, {:.1} at p99",
+                "Recovery time in seconds: {:.1} (median), {:.1} (p99)",
                 p50 as f64 / 1_000.0,
                 p99 as f64 / 1_000.0
             ),
-            _ => "Recovery: nothing that ran died and ran again".to_owned(),
+            _ => "Recovery: no replica was lost and restarted".to_owned(),
         };
         if report.recoveries.is_empty() {
-            self.panel(&of, NOTHING, &[]);
+            self.start_panel(&heading, EMPTY_CHART_HEIGHT, &[]);
             return;
         }
-        let top = self.panel(&of, CURVE, &legend);
-        let scale = Scale { bottom: top + CURVE, height: CURVE - 8.0, most };
-        self.values(scale, |ms| format!("{} s", ms as f64 / 1_000.0));
+        let top = self.start_panel(&heading, CHART_HEIGHT, &legend);
+        let scale = Scale { bottom: top + CHART_HEIGHT, height: CHART_HEIGHT - 8.0, max };
+        self.draw_value_axis(scale, |ms| format!("{} s", ms as f64 / 1_000.0));
         for Recovery { ms, slot, at_ms } in &report.recoveries {
             let (x, y) = (self.time.x(*at_ms), scale.y(*ms));
-            self.front.append(line("recovery", (x, scale.bottom), (x, y)));
+            self.foreground.append(line("recovery", (x, scale.bottom), (x, y)));
             let (died_s, took_s) = (*at_ms as f64 / 1e3, *ms as f64 / 1e3);
-            let words = format!("{slot}: died at {died_s:.1} s, ran again after {took_s:.1} s");
+            let label = format!("{slot}: failed at {died_s:.1} s, recovered after {took_s:.1} s");
             let dot = Circle::new().set("class", "dot").set("cx", x).set("cy", y).set("r", 2.5);
-            self.front.append(dot.add(Title::new(words)));
+            self.foreground.append(dot.add(Title::new(label)));
         }
     }
 
-    fn values(&mut self, scale: Scale, words: impl Fn(u64) -> String) {
+    fn draw_value_axis(&mut self, scale: Scale, label: impl Fn(u64) -> String) {
         for value in scale.ticks() {
             let y = scale.y(value);
-            self.back.append(line("grid", (LEFT, y), (WIDTH - RIGHT, y)));
-            self.text(LEFT - 8.0, y + 4.0, "right muted", words(value));
+            self.background.append(line("grid", (LEFT_MARGIN, y), (WIDTH - RIGHT_MARGIN, y)));
+            self.draw_text(LEFT_MARGIN - 8.0, y + 4.0, "right muted", label(value));
         }
     }
 
-    fn text(&mut self, x: f64, y: f64, class: &str, words: impl Into<String>) {
-        let text = Text::new(words).set("x", tenths(x)).set("y", tenths(y)).set("class", class);
-        self.front.append(text);
+    fn draw_text(&mut self, x: f64, y: f64, class: &str, label: impl Into<String>) {
+        let text =
+            Text::new(label).set("x", round_to_tenth(x)).set("y", round_to_tenth(y)).set("class", class);
+        self.foreground.append(text);
     }
 
-    /// A moment that concerns all panels.
-    fn moment(&mut self, class: &str, at_ms: u64, words: &str) {
+    /// Draws a vertical line at one point in time across all panels.
+    fn draw_time_marker(&mut self, class: &str, at_ms: u64, label: &str) {
         let x = self.time.x(at_ms);
         for (top, bottom) in &self.panels {
             let mark = line(class, (x, *top), (x, *bottom));
-            self.front.append(mark.add(Title::new(words)));
+            self.foreground.append(mark.add(Title::new(label)));
         }
     }
 
-    fn finished(mut self, schedule: &Schedule, report: &Report) -> String {
-        let bottom = self.y - GAP;
+    fn finish(mut self, schedule: &Schedule, report: &Report) -> String {
+        let bottom = self.y - PANEL_GAP;
         for s in self.time.ticks() {
-            self.text(self.time.x(s * 1_000), bottom + 16.0, "middle muted", format!("{s} s"));
+            self.draw_text(self.time.x(s * 1_000), bottom + 16.0, "middle muted", format!("{s} s"));
         }
-        self.text(LEFT - 30.0, bottom + 16.0, "right muted", "virtual time");
-        let mended = schedule.faults_end_ms();
-        let well = report.converged_after.map(|took| mended + took.as_millis() as u64);
-        // The two may be close together: one is named to the left, the other to the right.
-        let moments = [(Some(mended), "all is mended", "right"), (well, "all is well", "left")];
-        for (at, words, class) in moments {
+        self.draw_text(LEFT_MARGIN - 30.0, bottom + 16.0, "right muted", "virtual time");
+        let healed_ms = schedule.faults_end_ms();
+        let converged_ms = report.converged_after.map(|took| healed_ms + took.as_millis() as u64);
+        // The two markers may be close together, so one is labelled on its left and the other on its right.
+        let moments = [(Some(healed_ms), "healed", "right"), (converged_ms, "converged", "left")];
+        for (at, label, class) in moments {
             if let Some(at) = at.filter(|at| *at <= self.time.end_ms) {
-                self.moment("phase", at, words);
-                let x = self.time.x(at).min(WIDTH - MOMENT);
-                self.text(x, bottom + 31.0, class, words);
+                self.draw_time_marker("phase", at, label);
+                let x = self.time.x(at).min(WIDTH - PHASE_LABEL_WIDTH);
+                self.draw_text(x, bottom + 31.0, class, label);
             }
         }
         for violation in &report.violations {
-            self.moment("violation", violation.at_ms, &violation.to_string());
+            self.draw_time_marker("violation", violation.at_ms, &violation.to_string());
         }
         let height = bottom + 42.0;
         let page = Document::new()
@@ -286,16 +307,16 @@ impl Page {
             .set("height", height)
             .set("role", "img")
             .add(Title::new(format!("{}, seed {}", report.scenario, report.seed)))
-            .add(Style::new(SHEET))
+            .add(Style::new(STYLE_SHEET))
             .add(rectangle("ground", 0.0, 0.0, WIDTH, height))
-            .add(self.back)
-            .add(self.front);
+            .add(self.background)
+            .add(self.foreground);
         format!("{page}\n")
     }
 }
 
-/// A piece of a legend.
-fn sample(class: &str, x: f64, y: f64) -> Box<dyn Node> {
+/// Returns the legend swatch for a CSS class.
+fn legend_swatch(class: &str, x: f64, y: f64) -> Box<dyn Node> {
     match class {
         "bad" | "good" | "people" => Box::new(line(class, (x + 6.0, y), (x + 6.0, y + 11.0))),
         "wanted" | "mean" | "busiest" | "recovery" => {
@@ -306,33 +327,40 @@ fn sample(class: &str, x: f64, y: f64) -> Box<dyn Node> {
 }
 
 fn rectangle(class: &str, x: f64, y: f64, width: f64, height: f64) -> Rectangle {
-    let at = Rectangle::new().set("class", class).set("x", tenths(x)).set("y", tenths(y));
-    at.set("width", tenths(width)).set("height", tenths(height))
+    let at = Rectangle::new().set("class", class).set("x", round_to_tenth(x)).set("y", round_to_tenth(y));
+    at.set("width", round_to_tenth(width)).set("height", round_to_tenth(height))
 }
 
 fn line(class: &str, from: (f64, f64), to: (f64, f64)) -> Line {
-    let line = Line::new().set("class", class).set("x1", tenths(from.0)).set("y1", tenths(from.1));
-    line.set("x2", tenths(to.0)).set("y2", tenths(to.1))
+    let line =
+        Line::new().set("class", class).set("x1", round_to_tenth(from.0)).set("y1", round_to_tenth(from.1));
+    line.set("x2", round_to_tenth(to.0)).set("y2", round_to_tenth(to.1))
 }
 
 fn path(class: &str, data: Data) -> Path {
     Path::new().set("class", class).set("d", data)
 }
 
-/// A value that holds until the next one does.
-fn steps<T: Copy>(time: Time, scale: Scale, changes: &[From<T>], of: impl Fn(T) -> u32) -> Data {
+/// Returns the path of a step chart, in which each value lasts until the next change.
+fn step_path<T: Copy>(
+    time: TimeAxis,
+    scale: Scale,
+    changes: &[Timestamped<T>],
+    select: impl Fn(T) -> u32,
+) -> Data {
     let mut data = Data::new();
     for (k, (at, value)) in changes.iter().enumerate() {
-        let (x, y) = (time.x(*at), scale.y(of(*value).into()));
+        let (x, y) = (time.x(*at), scale.y(select(*value).into()));
         data = if k == 0 { data.move_to((x, y)) } else { data.horizontal_line_to(x).vertical_line_to(y) };
     }
-    data.horizontal_line_to(WIDTH - RIGHT)
+    data.horizontal_line_to(WIDTH - RIGHT_MARGIN)
 }
 
-/// Bytes a second over windows: of all hosts on average, and of the busiest.
-fn rates(sent: &[From<Vec<u64>>]) -> Vec<From<(u64, u64)>> {
-    let looks: Vec<&From<Vec<u64>>> = sent.iter().step_by(WINDOW).collect();
-    let between = |((from, before), (until, after)): (&From<Vec<u64>>, &From<Vec<u64>>)| {
+/// Returns the send rate in bytes per second for each window: the mean over all hosts, and that of the
+/// busiest host.
+fn send_rates(sent: &[Timestamped<Vec<u64>>]) -> Vec<Timestamped<(u64, u64)>> {
+    let samples: Vec<&Timestamped<Vec<u64>>> = sent.iter().step_by(TRAFFIC_WINDOW_SAMPLES).collect();
+    let between = |((from, before), (until, after)): (&Timestamped<Vec<u64>>, &Timestamped<Vec<u64>>)| {
         let millis = until.checked_sub(*from).filter(|millis| *millis > 0)?;
         let each: Vec<u64> = after
             .iter()
@@ -342,5 +370,5 @@ fn rates(sent: &[From<Vec<u64>>]) -> Vec<From<(u64, u64)>> {
         let mean = each.iter().sum::<u64>() / each.len().max(1) as u64;
         Some((*until, (mean, each.into_iter().max().unwrap_or(0))))
     };
-    looks.iter().zip(looks.iter().skip(1)).filter_map(|(a, b)| between((a, b))).collect()
+    samples.iter().zip(samples.iter().skip(1)).filter_map(|(a, b)| between((a, b))).collect()
 }

@@ -1,4 +1,4 @@
-//! What a picture is drawn from: looked at once a second, from outside the nodes.
+//! Records the data for a plot by sampling the cluster once per second, from outside the nodes.
 
 use crate::check::{Checker, Observed};
 use crate::cluster::Cluster;
@@ -11,53 +11,53 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
-/// How often it is looked.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// Interval between samples.
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How a host is, and how right it is about the others.
+/// A host's state, including the accuracy of its membership view.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum State {
-    /// Its node knows who is there.
-    Right,
-    /// It is wrong about some.
-    Wrong,
-    /// It is wrong about more than a quarter of the hosts.
-    Lost,
-    /// It doubts itself.
-    Doubts,
-    /// It stands still.
+pub(super) enum HostState {
+    /// The node's view of which hosts are up is correct.
+    AccurateView,
+    /// The node's view of some hosts is wrong.
+    InaccurateView,
+    /// The node's view of more than a quarter of the hosts is wrong.
+    VeryInaccurateView,
+    /// The node is in self-doubt.
+    SelfDoubt,
+    /// The host is suspended.
     Frozen,
-    /// It has no power, or has not begun.
+    /// The host has lost power or has not started yet.
     Off,
 }
 
-/// Something, from a time of the run on, in milliseconds.
-pub(super) type From<T> = (u64, T);
+/// A value and the time from which it applies, in milliseconds since the start of the run.
+pub(super) type Timestamped<T> = (u64, T);
 
-/// What was seen.
+/// The data recorded during a run.
 #[derive(Debug, Default)]
 pub(super) struct Recording {
-    /// How each host was, by changes.
-    pub hosts: Vec<Vec<From<State>>>,
-    /// Instances that ran of each workload, and how many should, by changes.
-    pub workloads: BTreeMap<String, Vec<From<(u32, u32)>>>,
-    /// Whether any link was cut, by changes.
-    pub cut: Vec<From<bool>>,
-    /// Whether the weather was bad, by changes.
-    pub weather: Vec<From<bool>>,
-    /// Bytes that each host had sent, at each look.
-    pub sent: Vec<From<Vec<u64>>>,
-    /// Hosts that lost their power or were asked to leave.
-    pub deaths: Vec<From<String>>,
-    /// Hosts that started; the first start is none.
-    pub starts: Vec<From<String>>,
-    wanted: BTreeMap<String, (u64, u32)>,
-    doubting: BTreeSet<usize>,
-    begun: BTreeSet<usize>,
-    look_at: Mono,
+    /// The state changes of each host.
+    pub hosts: Vec<Vec<Timestamped<HostState>>>,
+    /// Changes in the running and desired replica counts of each workload.
+    pub workloads: BTreeMap<String, Vec<Timestamped<(u32, u32)>>>,
+    /// Changes in whether any link was cut.
+    pub cut: Vec<Timestamped<bool>>,
+    /// Changes in whether links were degraded.
+    pub degraded: Vec<Timestamped<bool>>,
+    /// Total bytes that each host had sent, at each sample.
+    pub bytes_sent: Vec<Timestamped<Vec<u64>>>,
+    /// Names of the hosts that lost power or left, with the times.
+    pub deaths: Vec<Timestamped<String>>,
+    /// Names of the hosts that restarted, with the times. A host's first start is excluded.
+    pub starts: Vec<Timestamped<String>>,
+    desired_replicas: BTreeMap<String, (u64, u32)>,
+    in_self_doubt: BTreeSet<usize>,
+    started_hosts: BTreeSet<usize>,
+    next_sample_at: Mono,
 }
 
-/// Records a run.
+/// A checker that records a run for plotting.
 pub(super) struct Recorder(pub Rc<RefCell<Recording>>);
 
 impl Checker for Recorder {
@@ -67,32 +67,34 @@ impl Checker for Recorder {
 
     fn observe(&mut self, cluster: &Cluster, host: usize, event: &Observed<'_>) -> Result<(), String> {
         let mut recording = self.0.borrow_mut();
-        recording.note(cluster, host, event);
-        if cluster.time >= recording.look_at {
-            recording.look_at = cluster.time + LOOK_EVERY;
-            recording.look(cluster);
+        recording.record_event(cluster, host, event);
+        if cluster.time >= recording.next_sample_at {
+            recording.next_sample_at = cluster.time + SAMPLE_INTERVAL;
+            recording.sample(cluster);
         }
         Ok(())
     }
 
     fn at_end(&mut self, cluster: &Cluster) -> Result<(), String> {
-        self.0.borrow_mut().look(cluster);
+        self.0.borrow_mut().sample(cluster);
         Ok(())
     }
 }
 
 impl Recording {
-    fn note(&mut self, cluster: &Cluster, host: usize, event: &Observed<'_>) {
+    fn record_event(&mut self, cluster: &Cluster, host: usize, event: &Observed<'_>) {
         let (now, machine) = (cluster.time().as_millis() as u64, &cluster.hosts[host]);
         match event {
             Observed::Killed => {
-                self.doubting.remove(&host);
+                self.in_self_doubt.remove(&host);
                 self.deaths.push((now, machine.name.clone()));
             }
-            Observed::Started if !self.begun.insert(host) => self.starts.push((now, machine.name.clone())),
+            Observed::Started if !self.started_hosts.insert(host) => {
+                self.starts.push((now, machine.name.clone()))
+            }
             Observed::Output(Output::Notify(event)) => match event.kind {
-                EventKind::SelfDoubt => drop(self.doubting.insert(host)),
-                EventKind::SelfDoubtOver => drop(self.doubting.remove(&host)),
+                EventKind::SelfDoubt => drop(self.in_self_doubt.insert(host)),
+                EventKind::SelfDoubtOver => drop(self.in_self_doubt.remove(&host)),
                 _ => {}
             },
             Observed::Submitted { record, .. } => {
@@ -101,7 +103,7 @@ impl Recording {
                     && let Ok(spec) = WorkloadSpec::decode(record.body())
                 {
                     let wanted = (spec.generation, if spec.deleted { 0 } else { spec.replicas });
-                    let newest = self.wanted.entry(record.id().key.clone()).or_default();
+                    let newest = self.desired_replicas.entry(record.id().key.clone()).or_default();
                     *newest = wanted.max(*newest);
                 }
             }
@@ -109,49 +111,49 @@ impl Recording {
         }
     }
 
-    fn look(&mut self, cluster: &Cluster) {
+    fn sample(&mut self, cluster: &Cluster) {
         let at = cluster.time().as_millis() as u64;
         self.hosts.resize(cluster.hosts.len(), Vec::new());
         for i in 0..cluster.hosts.len() {
-            changed(&mut self.hosts[i], at, state(cluster, i, self.doubting.contains(&i)));
+            push_if_changed(&mut self.hosts[i], at, host_state(cluster, i, self.in_self_doubt.contains(&i)));
         }
-        changed(&mut self.cut, at, !cluster.links.is_whole());
-        changed(&mut self.weather, at, cluster.links.weather != Default::default());
+        push_if_changed(&mut self.cut, at, !cluster.links.is_whole());
+        push_if_changed(&mut self.degraded, at, cluster.links.weather != Default::default());
         let mut running: BTreeMap<&str, u32> = BTreeMap::new();
         for instance in cluster.up().flat_map(|(_, host)| host.instances.values()) {
             *running.entry(instance.workload.as_str()).or_default() += u32::from(instance.running);
         }
-        for (name, (_, wanted)) in &self.wanted {
+        for (name, (_, wanted)) in &self.desired_replicas {
             let running = running.get(name.as_str()).copied().unwrap_or(0);
-            changed(self.workloads.entry(name.clone()).or_default(), at, (running, *wanted));
+            push_if_changed(self.workloads.entry(name.clone()).or_default(), at, (running, *wanted));
         }
         let sent = |i: usize| cluster.meter().total(i as u32);
-        self.sent.push((at, (0..cluster.hosts.len()).map(sent).collect()));
+        self.bytes_sent.push((at, (0..cluster.hosts.len()).map(sent).collect()));
     }
 }
 
-fn changed<T: PartialEq>(all: &mut Vec<From<T>>, at: u64, now: T) {
+fn push_if_changed<T: PartialEq>(all: &mut Vec<Timestamped<T>>, at: u64, now: T) {
     if all.last().is_none_or(|(_, last)| *last != now) {
         all.push((at, now));
     }
 }
 
-fn state(cluster: &Cluster, i: usize, doubts: bool) -> State {
+fn host_state(cluster: &Cluster, i: usize, in_self_doubt: bool) -> HostState {
     let host = &cluster.hosts[i];
-    let Some(node) = host.node.as_ref() else { return State::Off };
+    let Some(node) = host.node.as_ref() else { return HostState::Off };
     if host.frozen {
-        return State::Frozen;
+        return HostState::Frozen;
     }
-    if doubts {
-        return State::Doubts;
+    if in_self_doubt {
+        return HostState::SelfDoubt;
     }
     let wrong = |other: &&crate::Host| {
         let alive = matches!(node.member_state(other.id), MemberState::Alive | MemberState::Suspect);
         other.id != host.id && alive != other.is_up()
     };
     match cluster.hosts.iter().filter(wrong).count() {
-        0 => State::Right,
-        wrong if wrong * 4 > cluster.hosts.len() => State::Lost,
-        _ => State::Wrong,
+        0 => HostState::AccurateView,
+        wrong if wrong * 4 > cluster.hosts.len() => HostState::VeryInaccurateView,
+        _ => HostState::InaccurateView,
     }
 }

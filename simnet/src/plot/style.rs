@@ -1,10 +1,10 @@
-//! Colours and type. The hues are Okabe and Ito's, which people who confuse red and
-//! green can tell apart; each is legible on a light and on a dark ground.
+//! Colours and fonts. The Okabe-Ito palette is distinguishable with red-green colour blindness, and each
+//! colour is legible on both light and dark backgrounds.
 
-use super::recording::State;
+use super::recording::HostState;
 
-/// The style sheet of a picture.
-pub(super) const SHEET: &str = "
+/// The CSS style sheet of a plot.
+pub(super) const STYLE_SHEET: &str = "
 text { font: 11px system-ui, 'DejaVu Sans', sans-serif; fill: #1f2328; }
 .title { font-size: 15px; font-weight: 600; }
 .head { font-size: 12px; font-weight: 600; }
@@ -48,30 +48,36 @@ text { fill: #e6edf3; }
 }
 ";
 
-/// The class of a host's state.
-pub(super) const fn class_of(state: State) -> &'static str {
+/// Returns the CSS class for a host's state.
+pub(super) const fn state_class(state: HostState) -> &'static str {
     match state {
-        State::Right => "right-view",
-        State::Wrong => "wrong-view",
-        State::Lost => "lost-view",
-        State::Doubts => "doubts",
-        State::Frozen => "frozen",
-        State::Off => "off",
+        HostState::AccurateView => "right-view",
+        HostState::InaccurateView => "wrong-view",
+        HostState::VeryInaccurateView => "lost-view",
+        HostState::SelfDoubt => "doubts",
+        HostState::Frozen => "frozen",
+        HostState::Off => "off",
     }
 }
 
-/// What a host's state is called in the legend.
-pub(super) const fn words_of(state: State) -> &'static str {
+/// Returns the legend label for a host's state.
+pub(super) const fn state_label(state: HostState) -> &'static str {
     match state {
-        State::Right => "knows who is there",
-        State::Wrong => "wrong about some",
-        State::Lost => "wrong about over a quarter",
-        State::Doubts => "doubts itself",
-        State::Frozen => "stands still",
-        State::Off => "off",
+        HostState::AccurateView => "accurate view",
+        HostState::InaccurateView => "wrong about some",
+        HostState::VeryInaccurateView => "wrong about over a quarter",
+        HostState::SelfDoubt => "self-doubt",
+        HostState::Frozen => "frozen",
+        HostState::Off => "off",
     }
 }
 
 /// All states, in the order of the legend.
-pub(super) const STATES: [State; 6] =
-    [State::Right, State::Wrong, State::Lost, State::Doubts, State::Frozen, State::Off];
+pub(super) const STATES: [HostState; 6] = [
+    HostState::AccurateView,
+    HostState::InaccurateView,
+    HostState::VeryInaccurateView,
+    HostState::SelfDoubt,
+    HostState::Frozen,
+    HostState::Off,
+];

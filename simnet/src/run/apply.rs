@@ -1,9 +1,9 @@
-//! Actions, done to the cluster.
+//! Applies a schedule's actions to the cluster.
 
-use super::Stage;
+use super::ActiveRun;
 use crate::adversary;
-use crate::cluster::outputs::BAD;
-use crate::cluster::reader::order;
+use crate::cluster::outputs::FAIL_START_VARIABLE;
+use crate::cluster::reader::record_precedence;
 use crate::disk::Disk;
 use crate::schedule::{Action, Deploy, Kind, ServiceLine, Timed, WeatherLine};
 use crate::world::BEGIN;
@@ -20,49 +20,49 @@ use orbweave_trust::Release;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// What people know of what they did.
+/// The operators' log of the commands that they have issued and the hosts that they have removed.
 #[derive(Debug, Default)]
 pub(super) struct Ledger {
-    /// The last specification of each workload that they handed in.
+    /// Last submitted specification of each workload.
     pub workloads: BTreeMap<String, WorkloadSpec>,
-    /// What they said beside it.
+    /// Options submitted with each workload's specification.
     pub options: BTreeMap<String, WorkloadOptions>,
-    /// The last revision of each that comes up.
-    pub good: BTreeMap<String, Revision>,
-    /// Hosts that never come back.
-    pub gone: BTreeSet<usize>,
-    /// Hosts whose key is revoked.
+    /// Last revision of each workload that is able to start.
+    pub last_good_revisions: BTreeMap<String, Revision>,
+    /// Hosts that are permanently lost.
+    pub lost_hosts: BTreeSet<usize>,
+    /// Hosts whose key has been revoked.
     pub revoked: BTreeSet<usize>,
-    /// Hosts that said goodbye, and in which life.
-    pub left: BTreeSet<(usize, u32)>,
-    /// Gateways that were lost, by a host of their zone.
-    pub gateways: BTreeMap<String, Vec<usize>>,
-    /// How often something was said of a host as a place for work.
-    pub cordons: BTreeMap<usize, u64>,
-    /// How often something was said of a namespace.
-    pub quotas: BTreeMap<Namespace, u64>,
-    /// Jobs.
+    /// Hosts that left gracefully, each with the incarnation that left.
+    pub graceful_leaves: BTreeSet<(usize, u32)>,
+    /// Crashed gateways, keyed by the name of a host in their zone.
+    pub crashed_gateways: BTreeMap<String, Vec<usize>>,
+    /// Generation of the latest cordon record for each host.
+    pub cordon_generations: BTreeMap<usize, u64>,
+    /// Generation of the latest quota record for each namespace.
+    pub quota_generations: BTreeMap<Namespace, u64>,
+    /// Submitted jobs, by name.
     pub jobs: BTreeMap<String, JobSpec>,
-    /// When each workload was handed in last.
-    pub said: BTreeMap<String, Wall>,
-    /// Where they handed in the last record about each thing, and under which number.
-    pub words: BTreeMap<RecordId, (usize, u64)>,
+    /// Time of each workload's last submission.
+    pub submitted_at: BTreeMap<String, Wall>,
+    /// Host and command ID of the latest submission of each record.
+    pub submissions: BTreeMap<RecordId, (usize, u64)>,
 }
 
-impl Stage {
-    /// Does what an event says.
+impl ActiveRun {
+    /// Applies an event's action, and counts its fault for coverage.
     pub fn apply(&mut self, event: &Timed) {
         self.cluster.disturb();
-        let took_effect = self.act(&event.action);
+        let took_effect = self.perform_action(&event.action);
         let counts = match event.part_of {
-            // Counted where a crash loses what was not durable, whoever made the disk slow.
+            // Counted when a crash actually loses non-durable writes, whichever event slowed the disk.
             Some(Kind::LostWrites) => false,
-            // A disk that had room again before anything was written failed nobody.
+            // A full disk counts only if it rejected a write before it was freed.
             Some(Kind::FullDisk) => matches!(event.action, Action::FreeDisk(_)),
             _ => true,
         };
         if let Some(kind) = event.part_of.filter(|_| took_effect && counts) {
-            self.measured.borrow_mut().fault(kind);
+            self.measured.borrow_mut().record_fault(kind);
         }
     }
 
@@ -74,25 +74,25 @@ impl Stage {
         names.iter().filter_map(|name| self.host(name)).collect()
     }
 
-    /// Does it, and says whether anything changed by it.
-    fn act(&mut self, action: &Action) -> bool {
+    /// Performs an action and returns whether it had any effect.
+    fn perform_action(&mut self, action: &Action) -> bool {
         match action {
-            Action::Crash(nodes) => self.each(nodes, |stage, i| {
+            Action::Crash(nodes) => self.for_each_host(nodes, |stage, i| {
                 let on = stage.cluster.hosts[i].node.is_some();
                 if stage.cluster.lose_power(i) {
-                    stage.measured.borrow_mut().fault(Kind::LostWrites);
+                    stage.measured.borrow_mut().record_fault(Kind::LostWrites);
                 }
                 on
             }),
-            Action::Start(nodes) => self.each(nodes, |stage, i| stage.start(i)),
-            Action::Freeze(nodes) => self.each(nodes, |stage, i| {
+            Action::Start(nodes) => self.for_each_host(nodes, |stage, i| stage.start(i)),
+            Action::Freeze(nodes) => self.for_each_host(nodes, |stage, i| {
                 let up = stage.cluster.hosts[i].is_up();
                 if up {
                     stage.cluster.freeze(i);
                 }
                 up
             }),
-            Action::Thaw(nodes) => self.each(nodes, |stage, i| {
+            Action::Thaw(nodes) => self.for_each_host(nodes, |stage, i| {
                 let frozen = stage.cluster.hosts[i].frozen;
                 if frozen {
                     stage.cluster.thaw(i);
@@ -103,13 +103,13 @@ impl Stage {
             Action::ReturnGateways(node) => self.return_gateways(node),
             Action::Replace { node, by } => self.replace(node, by),
             Action::Clone { node, on } => self.copy_host(node, on),
-            Action::Cut { from, to } => self.pairs(from, to, |stage, a, b| stage.cluster.cut(a, b)),
-            Action::Mend { from, to } => self.pairs(from, to, |stage, a, b| stage.cluster.mend(a, b)),
-            Action::Split(side) => self.around(side, |stage, a, b| stage.cluster.cut(a, b)),
+            Action::Cut { from, to } => self.for_each_pair(from, to, |stage, a, b| stage.cluster.cut(a, b)),
+            Action::Mend { from, to } => self.for_each_pair(from, to, |stage, a, b| stage.cluster.mend(a, b)),
+            Action::Split(side) => self.for_each_crossing_pair(side, |stage, a, b| stage.cluster.cut(a, b)),
             Action::Join(side) => {
                 let hosts = self.hosts(side).into_iter().collect();
-                self.measured.borrow_mut().reunites(&self.cluster, hosts);
-                self.around(side, |stage, a, b| stage.cluster.mend(a, b))
+                self.measured.borrow_mut().start_reconvergence(&self.cluster, hosts);
+                self.for_each_crossing_pair(side, |stage, a, b| stage.cluster.mend(a, b))
             }
             Action::MendAll => {
                 self.cluster.heal();
@@ -131,7 +131,7 @@ impl Stage {
             Action::Deploy(deploy) => self.deploy(deploy),
             Action::Publish(line) => self.publish(line),
             Action::RunJob { job, node, tasks, lot, stewards, from } => {
-                let (stewards, entry) = (self.hosts(stewards), self.entry(node));
+                let (stewards, entry) = (self.hosts(stewards), self.entry_host(node));
                 let mut spec = self.cluster.job(*tasks, *lot, &stewards);
                 let source = from.as_ref().and_then(|from| self.ledger.jobs.get_key_value(from));
                 spec.source = source.and_then(|(name, source)| self.cluster.source(name, source));
@@ -159,25 +159,25 @@ impl Stage {
             | Action::SlowDisk { node, .. }
             | Action::JumpClock { node, .. }
             | Action::FailInstances { node, .. } => match self.host(node) {
-                Some(i) => self.act_on_one(action, i),
+                Some(i) => self.perform_on_host(action, i),
                 None => false,
             },
         }
     }
 
-    fn act_on_one(&mut self, action: &Action, i: usize) -> bool {
-        let (time, now_ms) = (self.cluster.time, BEGIN.0 + self.at_ms());
+    fn perform_on_host(&mut self, action: &Action, i: usize) -> bool {
+        let (time, now_ms) = (self.cluster.time, BEGIN.0 + self.now_ms());
         let host = &mut self.cluster.hosts[i];
         match action {
             Action::Leave(_) if host.is_up() => {
-                self.ledger.left.insert((i, host.life));
+                self.ledger.graceful_leaves.insert((i, host.life));
                 self.cluster.feed(i, Input::Leave);
             }
-            // A fault of a host that is off is none.
+            // These faults have no effect on a host that is off.
             Action::FillDisk(_) | Action::Break(_) | Action::JumpClock { .. } if host.node.is_none() => {
                 return false;
             }
-            Action::BackUp(_) => host.backup = Some(host.disk.durable()),
+            Action::BackUp(_) => host.backup = Some(host.disk.backup()),
             Action::RestoreBackup(_) | Action::DeleteStore(_) if host.node.is_some() || host.life == 0 => {
                 return false;
             }
@@ -186,7 +186,7 @@ impl Stage {
                 None => return false,
             },
             Action::DeleteStore(_) => host.disk = Disk::default(),
-            // Whoever set a machine up that never ran set its clock too.
+            // The clock of a machine that has never run was set during its installation.
             Action::ForgetTime(_) if host.life == 0 => return false,
             Action::SlowDisk { ms: 1.., .. } if host.node.is_none() => return false,
             Action::FillDisk(_) => host.disk_full = true,
@@ -199,9 +199,9 @@ impl Stage {
             Action::Break(_) => host.options.broken = true,
             Action::Repair(_) => host.options.broken = false,
             Action::JumpClock { ms, .. } => {
-                let shown = host.now(time).wall;
-                host.options.clock.jump(*ms, shown);
-                host.clock_set = time;
+                let wall_time = host.now(time).wall;
+                host.options.clock.jump(*ms, wall_time);
+                host.clock_set_at = time;
             }
             Action::ForgetTime(_) => {
                 host.options.clock.skew_ms = i64::try_from(now_ms).map_or(i64::MIN, |ms| -ms);
@@ -216,7 +216,7 @@ impl Stage {
         true
     }
 
-    fn each(&mut self, nodes: &[String], act: impl Fn(&mut Self, usize) -> bool) -> bool {
+    fn for_each_host(&mut self, nodes: &[String], act: impl Fn(&mut Self, usize) -> bool) -> bool {
         let mut any = false;
         for i in self.hosts(nodes) {
             any |= act(self, i);
@@ -224,7 +224,12 @@ impl Stage {
         any
     }
 
-    fn pairs(&mut self, from: &[String], to: &[String], act: impl Fn(&mut Self, usize, usize)) -> bool {
+    fn for_each_pair(
+        &mut self,
+        from: &[String],
+        to: &[String],
+        act: impl Fn(&mut Self, usize, usize),
+    ) -> bool {
         let mut any = false;
         for a in self.hosts(from) {
             for b in self.hosts(to) {
@@ -237,7 +242,7 @@ impl Stage {
         any
     }
 
-    fn around(&mut self, side: &[String], act: impl Fn(&mut Self, usize, usize)) -> bool {
+    fn for_each_crossing_pair(&mut self, side: &[String], act: impl Fn(&mut Self, usize, usize)) -> bool {
         let side: BTreeSet<usize> = self.hosts(side).into_iter().collect();
         let mut any = false;
         for a in 0..self.cluster.hosts.len() {
@@ -251,15 +256,15 @@ impl Stage {
         any
     }
 
-    /// Starts a host that is off and may start.
+    /// Starts a host unless it is running, lost or revoked. Returns whether it was started.
     pub fn start(&mut self, i: usize) -> bool {
-        let may = self.cluster.hosts[i].node.is_none()
-            && !self.ledger.gone.contains(&i)
+        let can_start = self.cluster.hosts[i].node.is_none()
+            && !self.ledger.lost_hosts.contains(&i)
             && !self.ledger.revoked.contains(&i);
-        if may {
+        if can_start {
             self.cluster.boot(i);
         }
-        may
+        can_start
     }
 
     fn lose_gateways(&mut self, node: &str) -> bool {
@@ -271,31 +276,31 @@ impl Stage {
         let lost: Vec<usize> = gateways.iter().filter_map(|id| self.cluster.host_of(id)).collect();
         lost.iter().for_each(|i| self.cluster.kill(*i));
         let any = !lost.is_empty();
-        self.ledger.gateways.entry(node.to_owned()).or_default().extend(lost);
+        self.ledger.crashed_gateways.entry(node.to_owned()).or_default().extend(lost);
         any
     }
 
     fn return_gateways(&mut self, node: &str) -> bool {
-        let lost = self.ledger.gateways.remove(node).unwrap_or_default();
+        let lost = self.ledger.crashed_gateways.remove(node).unwrap_or_default();
         lost.into_iter().map(|i| self.start(i)).fold(false, |any, started| any | started)
     }
 
     fn replace(&mut self, node: &str, by: &str) -> bool {
         let (Some(old), Some(new)) = (self.host(node), self.host(by)) else { return false };
         self.cluster.kill(old);
-        self.ledger.gone.insert(old);
+        self.ledger.lost_hosts.insert(old);
         self.start(new)
     }
 
     fn copy_host(&mut self, node: &str, on: &str) -> bool {
         let (Some(original), Some(clone)) = (self.host(node), self.host(on)) else { return false };
-        let is_lost = self.ledger.gone.contains(&original) || self.ledger.revoked.contains(&original);
-        let begins = !is_lost && self.cluster.clone_to(original, clone);
-        if begins {
-            // Whoever ends it starts it never again.
-            self.ledger.gone.insert(clone);
+        let is_lost = self.ledger.lost_hosts.contains(&original) || self.ledger.revoked.contains(&original);
+        let started = !is_lost && self.cluster.clone_to(original, clone);
+        if started {
+            // Once stopped, the clone is never restarted.
+            self.ledger.lost_hosts.insert(clone);
         }
-        begins
+        started
     }
 
     fn admit(&mut self, adversary: &str, node: &str, seed: u64) -> bool {
@@ -305,17 +310,17 @@ impl Stage {
         true
     }
 
-    /// The host of this name, or the next one of its island that is up.
-    pub(super) fn entry(&self, node: &str) -> Option<usize> {
+    /// Returns the host that receives a command: the named one, or else the next usable host of its island.
+    pub(super) fn entry_host(&self, node: &str) -> Option<usize> {
         let first = self.host(node)?;
         let island = &self.cluster.islands[self.cluster.island_of[first]];
         let from = island.partition_point(|i| *i < first);
-        let fit = |i: &usize| {
+        let is_usable = |i: &usize| {
             self.cluster.hosts[*i].is_up()
                 && !self.ledger.revoked.contains(i)
                 && !self.cluster.is_controlled(*i)
         };
-        island[from..].iter().chain(&island[..from]).copied().find(fit)
+        island[from..].iter().chain(&island[..from]).copied().find(is_usable)
     }
 
     fn deploy(&mut self, deploy: &Deploy) -> bool {
@@ -337,47 +342,47 @@ impl Stage {
         if deploy.variable > 0 {
             spec.env.insert("VARIABLE".into(), deploy.variable.to_string());
         }
-        let bad = deploy.bad && self.ledger.good.contains_key(&deploy.workload);
+        let bad = deploy.bad && self.ledger.last_good_revisions.contains_key(&deploy.workload);
         if bad {
-            spec.env.insert(BAD.into(), "yes".into());
+            spec.env.insert(FAIL_START_VARIABLE.into(), "yes".into());
         }
         spec.rollout = deploy.rollout.map(|line| Rollout {
             max_unavailable: line.at_a_time,
             settle_ms: line.settle_ms,
             paused: false,
-            previous: self.ledger.good.get(&deploy.workload).cloned(),
+            previous: self.ledger.last_good_revisions.get(&deploy.workload).cloned(),
             attempt: None,
             proven: None,
         });
         let revision = spec.revision();
-        let handed_in = self.hand_in(&deploy.workload, spec, &deploy.node);
-        if handed_in && !bad {
+        let submitted = self.submit_workload(&deploy.workload, spec, &deploy.node);
+        if submitted && !bad {
             let generation = self.ledger.workloads.get(&deploy.workload).map_or(0, |spec| spec.generation);
             let revision = Revision { generation, ..revision };
-            self.ledger.good.insert(deploy.workload.clone(), revision);
+            self.ledger.last_good_revisions.insert(deploy.workload.clone(), revision);
         }
-        handed_in
+        submitted
     }
 
-    /// Hands the next generation of a workload in.
-    pub fn hand_in(&mut self, workload: &str, mut spec: WorkloadSpec, node: &str) -> bool {
-        let Some(i) = self.entry(node) else { return false };
-        let before = self.ledger.workloads.get(workload);
-        spec.generation = before.map_or(0, |before| before.generation) + 1;
+    /// Submits the next generation of a workload. Returns `false` if no host can receive it.
+    pub fn submit_workload(&mut self, workload: &str, mut spec: WorkloadSpec, node: &str) -> bool {
+        let Some(i) = self.entry_host(node) else { return false };
+        let previous = self.ledger.workloads.get(workload);
+        spec.generation = previous.map_or(0, |previous| previous.generation) + 1;
         let now = self.cluster.wall();
-        spec.grow_from(before.zip(self.ledger.said.get(workload).copied()), now);
-        self.ledger.said.insert(workload.to_owned(), now);
+        spec.grow_from(previous.zip(self.ledger.submitted_at.get(workload).copied()), now);
+        self.ledger.submitted_at.insert(workload.to_owned(), now);
         spec.origin = Some(self.cluster.hosts[i].id);
         let options = self.ledger.options.get(workload).cloned().unwrap_or_default();
         let command = self.cluster.submit_with(i, workload, &spec, &options);
-        self.note_words(i, command);
+        self.log_submission(i, command);
         self.ledger.workloads.insert(workload.to_owned(), spec);
         true
     }
 
     fn change_voters(&mut self, workload: &str, node: &str, voters: &[String]) -> bool {
         let known = self.ledger.workloads.get(workload).filter(|spec| !spec.deleted).cloned();
-        let Some((known, i)) = known.zip(self.entry(node)) else { return false };
+        let Some((known, i)) = known.zip(self.entry_host(node)) else { return false };
         let Ok(name) = workload.parse::<WorkloadName>() else { return false };
         let voters: Vec<NodeId> = self.hosts(voters).into_iter().map(|i| self.cluster.hosts[i].id).collect();
         if known.exclusive.is_none() {
@@ -386,15 +391,15 @@ impl Stage {
         let Some(next) = known.exclusive.as_ref().map(|exclusive| exclusive.followed_by(voters)) else {
             return false;
         };
-        // What is refused is not what shall be.
-        let is_taken = |node: &Node| {
+        // A change that the node would reject must not be recorded as the desired state.
+        let is_accepted = |node: &Node| {
             node.exclusive(&name) == known.exclusive.as_ref() && node.may_be_lent_by(&name, &next).is_ok()
         };
-        let is_taken = self.cluster.hosts[i].up().is_some_and(is_taken);
-        is_taken && self.hand_in(workload, WorkloadSpec { exclusive: Some(next), ..known }, node)
+        let is_accepted = self.cluster.hosts[i].up().is_some_and(is_accepted);
+        is_accepted && self.submit_workload(workload, WorkloadSpec { exclusive: Some(next), ..known }, node)
     }
 
-    /// The same of those that keep a store which replicas share.
+    /// Changes the voters of a workload's shared store.
     fn change_store_voters(
         &mut self,
         name: &WorkloadName,
@@ -405,53 +410,53 @@ impl Stage {
         let stores = self.ledger.options.get_mut(name.as_str()).and_then(|options| options.stores.as_mut());
         let Some(stores) = stores else { return false };
         let next = stores.voters.followed_by(voters);
-        let is_taken = |node: &Node| {
+        let is_accepted = |node: &Node| {
             node.store_voters(name) == Some(&stores.voters) && node.may_be_lent_by(name, &next).is_ok()
         };
-        if !self.cluster.hosts[i].up().is_some_and(is_taken) {
+        if !self.cluster.hosts[i].up().is_some_and(is_accepted) {
             return false;
         }
         stores.voters = next;
-        self.hand_in(name.as_str(), known, node)
+        self.submit_workload(name.as_str(), known, node)
     }
 
     fn delete(&mut self, workload: &str, node: &str) -> bool {
         let known = self.ledger.workloads.get(workload).filter(|spec| !spec.deleted);
-        let Some((known, i)) = known.zip(self.entry(node)) else { return false };
+        let Some((known, i)) = known.zip(self.entry_host(node)) else { return false };
         let deletion = WorkloadSpec::deletion(known.generation + 1);
         let spec = WorkloadSpec { exclusive: known.exclusive.clone(), ..deletion };
         let mut options = WorkloadOptions::default();
         options.stores = self.ledger.options.get(workload).and_then(|options| options.stores.clone());
         let record = self.cluster.world.record_with(workload, &spec, &options, self.cluster.wall());
-        self.say(i, record);
+        self.submit_and_log(i, record);
         self.ledger.workloads.insert(workload.to_owned(), spec);
         true
     }
 
     pub(super) fn cordon(&mut self, node: &str, service: ServiceLine, at: &str) -> bool {
-        let (Some(which), Some(i)) = (self.host(node), self.entry(at)) else { return false };
-        let generation = self.ledger.cordons.entry(which).or_default();
+        let (Some(target), Some(i)) = (self.host(node), self.entry_host(at)) else { return false };
+        let generation = self.ledger.cordon_generations.entry(target).or_default();
         *generation += 1;
         let cordon = Cordon { generation: *generation, service: service.into() };
-        let id = self.cluster.hosts[which].id;
+        let id = self.cluster.hosts[target].id;
         let record = self.cluster.world.cordon(id, &cordon, self.cluster.wall());
-        self.say(i, record);
+        self.submit_and_log(i, record);
         true
     }
 
     fn quota(&mut self, namespace: &Namespace, bounds: Bounds, at: &str) -> bool {
-        let Some(i) = self.entry(at) else { return false };
-        let generation = self.ledger.quotas.entry(namespace.clone()).or_default();
+        let Some(i) = self.entry_host(at) else { return false };
+        let generation = self.ledger.quota_generations.entry(namespace.clone()).or_default();
         *generation += 1;
         let quota = Quota { generation: *generation, bounds };
         let record = self.cluster.world.quota(namespace, &quota, self.cluster.wall());
-        self.say(i, record);
+        self.submit_and_log(i, record);
         true
     }
 
     pub(super) fn revoke_node(&mut self, node: &str, at: &str) -> bool {
         let Some(victim) = self.host(node) else { return false };
-        if self.entry(at).is_none_or(|entry| entry == victim) {
+        if self.entry_host(at).is_none_or(|entry| entry == victim) {
             return false;
         }
         self.ledger.revoked.insert(victim);
@@ -460,33 +465,34 @@ impl Stage {
     }
 
     fn submit_revocation(&mut self, at: &str, key: orbweave_model::PublicKey) -> bool {
-        let Some(i) = self.entry(at) else { return false };
+        let Some(i) = self.entry_host(at) else { return false };
         let record = self.cluster.world.revocation(key, self.cluster.wall());
-        self.say(i, record);
+        self.submit_and_log(i, record);
         true
     }
 
-    /// Hands a record in, and remembers that.
-    pub fn say(&mut self, i: usize, record: Vec<u8>) {
+    /// Submits a record to host `i` and logs the submission.
+    pub fn submit_and_log(&mut self, i: usize, record: Vec<u8>) {
         let command = self.cluster.submit_record(i, record);
-        self.note_words(i, command);
+        self.log_submission(i, command);
     }
 
-    fn note_words(&mut self, i: usize, command: u64) {
+    fn log_submission(&mut self, i: usize, command: u64) {
         let read = |(i, command): (usize, u64)| {
             self.cluster.hosts[i].submission(command).and_then(|bytes| self.cluster.read(bytes))
         };
         let Some(record) = read((i, command)) else { return };
-        // Of two words in one millisecond nodes keep one, whichever came last.
-        let before = self.ledger.words.get(record.id()).copied().and_then(read);
-        if before.is_none_or(|before| order(&record) >= order(&before)) {
-            self.ledger.words.insert(record.id().clone(), (i, command));
+        // Of two records from the same millisecond, nodes keep the one that sorts higher, which may be the
+        // earlier one.
+        let previous = self.ledger.submissions.get(record.id()).copied().and_then(read);
+        if previous.is_none_or(|previous| record_precedence(&record) >= record_precedence(&previous)) {
+            self.ledger.submissions.insert(record.id().clone(), (i, command));
         }
     }
 
-    /// Whether a host could give others this component.
+    /// Returns whether host `i` has the workload's component and could serve it to peers.
     pub fn has_component(&self, i: usize, spec: &WorkloadSpec) -> bool {
-        let release = Release::read(&spec.release, &*self.cluster.check);
+        let release = Release::read(&spec.release, &*self.cluster.signature_cache);
         release.is_ok_and(|release| self.cluster.hosts[i].blobs.contains(&release.blake3))
     }
 }

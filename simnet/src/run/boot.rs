@@ -1,4 +1,4 @@
-//! The cluster of a schedule.
+//! Builds the cluster for a schedule.
 
 use crate::clock::ClockModel;
 use crate::cluster::Cluster;
@@ -10,25 +10,25 @@ use orbweave_model::Labels;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Hosts that are off, with links as the schedule says.
-pub(super) fn cluster(schedule: &Schedule, seed: u64) -> Cluster {
-    let plans = super::sky::plans(schedule);
+/// Builds the schedule's hosts and links. No host is started yet.
+pub(super) fn build_cluster(schedule: &Schedule, seed: u64) -> Cluster {
+    let plans = super::satellites::plans(schedule);
     let mut hosts: Vec<HostOptions> = Vec::new();
     let mut site = Vec::new();
     for group in &schedule.hosts {
         for (k, name) in (0..).zip(group.names()) {
             let plan = plans[hosts.len()].clone();
-            hosts.push(HostOptions { plan, ..options(group, k, name) });
+            hosts.push(HostOptions { plan, ..host_options(group, k, name) });
             site.push(group.site_of(k));
         }
     }
     let net = &schedule.links;
-    let surroundings = Faults::default();
-    let gossip = if net.gossip { surroundings.gossip } else { None };
-    let faults = Faults { link: model(net.inside), gossip, ..surroundings };
-    let links = super::sky::links(schedule, &plans, topology(net, site));
+    let defaults = Faults::default();
+    let gossip = if net.gossip { defaults.gossip } else { None };
+    let faults = Faults { link: link_model(net.inside), gossip, ..defaults };
+    let links = super::satellites::links(schedule, &plans, topology(net, site));
     let mut cluster = Cluster::across(links, hosts, seed, faults);
-    super::sky::catalogue(&mut cluster, schedule);
+    super::satellites::preload_satellite_records(&mut cluster, schedule);
     cluster
 }
 
@@ -42,7 +42,7 @@ pub(super) fn start_all(cluster: &mut Cluster, schedule: &Schedule) {
     }
 }
 
-fn options(group: &Hosts, k: u32, name: String) -> HostOptions {
+fn host_options(group: &Hosts, k: u32, name: String) -> HostOptions {
     let label = |(key, value): (&String, &String)| format!("{key}={value}").parse().ok();
     let labels: Labels = group.labels.iter().filter_map(label).collect();
     let mut options = HostOptions {
@@ -70,7 +70,7 @@ fn options(group: &Hosts, k: u32, name: String) -> HostOptions {
     options
 }
 
-fn model(medium: Medium) -> LinkModel {
+fn link_model(medium: Medium) -> LinkModel {
     match medium {
         Medium::Lan => LinkModel::lan(),
         Medium::Wan => LinkModel::wan(),
@@ -79,8 +79,8 @@ fn model(medium: Medium) -> LinkModel {
 }
 
 fn topology(net: &Net, site: Vec<u32>) -> Box<dyn Topology> {
-    let inside = model(net.inside);
-    let mut between = model(net.between);
+    let inside = link_model(net.inside);
+    let mut between = link_model(net.between);
     if let Some(ppm) = net.loss_ppm {
         between = between.loss(Loss::independent(ppm));
     }

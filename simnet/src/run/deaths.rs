@@ -1,4 +1,4 @@
-//! Hosts that are killed to see who learns of it, and when.
+//! Measures how long nodes take to detect that a host was killed.
 
 use super::measure::Quantiles;
 use crate::cluster::Cluster;
@@ -7,12 +7,12 @@ use orbweave_scheduler::rank;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// Of so many of a hundred nodes it is said when they knew.
+/// Percentage of nodes that must detect a failure for it to count as known to nearly all.
 const NEARLY_ALL_PERCENT: usize = 99;
-/// What counts for those who never learned of a death.
+/// Detection time recorded for a node that never detected the failure.
 const NEVER: Duration = Duration::MAX;
 
-/// All deaths of a run that are measured.
+/// All host failures of a run whose detection is measured.
 #[derive(Debug, Default)]
 pub(super) struct Deaths(Vec<Death>);
 
@@ -20,20 +20,20 @@ pub(super) struct Deaths(Vec<Death>);
 struct Death {
     victim: NodeId,
     at: Mono,
-    /// Who places first in its stead.
+    /// First placer of each slot that the victim held.
     placers: BTreeSet<NodeId>,
-    others: usize,
-    /// When each other one learned of it.
-    learned: BTreeMap<NodeId, Duration>,
+    observer_count: usize,
+    /// Time that each other node took to detect the failure.
+    detection_times: BTreeMap<NodeId, Duration>,
 }
 
 impl Deaths {
-    /// A host is about to be killed: notes who shall learn of it.
-    pub fn of(&mut self, cluster: &Cluster, victim: usize) {
-        // Others of its zone alone know it.
+    /// Records that a host is about to be killed, and which nodes should detect it.
+    pub fn record_kill(&mut self, cluster: &Cluster, victim: usize) {
+        // Only members of the same zone track the victim.
         let zone = &cluster.hosts[victim].options.zone;
-        let there = cluster.up_in(cluster.island_of[victim]);
-        let others = there.filter(|(i, host)| *i != victim && host.options.zone == *zone);
+        let island_hosts = cluster.up_in(cluster.island_of[victim]);
+        let others = island_hosts.filter(|(i, host)| *i != victim && host.options.zone == *zone);
         let others: Vec<NodeId> = others.map(|(_, host)| host.id).collect();
         let slots: BTreeSet<(WorkloadName, u32)> =
             cluster.hosts[victim].instances.values().map(|x| (x.workload.clone(), x.slot)).collect();
@@ -44,38 +44,44 @@ impl Deaths {
             victim: cluster.hosts[victim].id,
             at: Mono(0) + cluster.time(),
             placers: slots.iter().filter_map(first).collect(),
-            others: others.len(),
-            learned: BTreeMap::new(),
+            observer_count: others.len(),
+            detection_times: BTreeMap::new(),
         });
     }
 
-    /// Somebody holds a host for dead.
-    pub fn learned(&mut self, who: NodeId, about: NodeId, now: Mono) {
-        if let Some(death) = self.0.iter_mut().rfind(|death| death.victim == about) {
-            death.learned.entry(who).or_insert_with(|| now.since(death.at));
+    /// Records that `observer` has declared `victim` down.
+    pub fn record_detection(&mut self, observer: NodeId, victim: NodeId, now: Mono) {
+        if let Some(death) = self.0.iter_mut().rfind(|death| death.victim == victim) {
+            death.detection_times.entry(observer).or_insert_with(|| now.since(death.at));
         }
     }
 
-    /// Milliseconds from a death until the first placer of each slot knew.
-    pub fn first_placer(&self) -> Quantiles {
-        let of = |death: &Death| -> Vec<Duration> {
-            death.placers.iter().map(|placer| death.learned.get(placer).copied().unwrap_or(NEVER)).collect()
+    /// Returns the time from a failure until the first placer of each slot detected it, in milliseconds.
+    pub fn first_placer_detection_ms(&self) -> Quantiles {
+        let placer_times = |death: &Death| -> Vec<Duration> {
+            death
+                .placers
+                .iter()
+                .map(|placer| death.detection_times.get(placer).copied().unwrap_or(NEVER))
+                .collect()
         };
-        Quantiles::of(self.0.iter().flat_map(of).map(millis).collect())
+        Quantiles::from_samples(self.0.iter().flat_map(placer_times).map(millis).collect())
     }
 
-    /// Milliseconds from a death until 99 of 100 others knew.
-    pub fn nearly_all(&self) -> Quantiles {
-        Quantiles::of(self.0.iter().map(|death| millis(death.known_to_nearly_all())).collect())
+    /// Returns the time from a failure until 99 % of the other nodes detected it, in milliseconds.
+    pub fn nearly_all_detection_ms(&self) -> Quantiles {
+        Quantiles::from_samples(
+            self.0.iter().map(|death| millis(death.nearly_all_detection_time())).collect(),
+        )
     }
 }
 
 impl Death {
-    fn known_to_nearly_all(&self) -> Duration {
-        let mut times: Vec<Duration> = self.learned.values().copied().collect();
+    fn nearly_all_detection_time(&self) -> Duration {
+        let mut times: Vec<Duration> = self.detection_times.values().copied().collect();
         times.sort_unstable();
-        let enough = (self.others * NEARLY_ALL_PERCENT).div_ceil(100);
-        enough.checked_sub(1).and_then(|last| times.get(last)).copied().unwrap_or(NEVER)
+        let required = (self.observer_count * NEARLY_ALL_PERCENT).div_ceil(100);
+        required.checked_sub(1).and_then(|last| times.get(last)).copied().unwrap_or(NEVER)
     }
 }
 

@@ -1,33 +1,33 @@
-//! The second phase: all is mended, and must come to rest.
+//! The recovery phase: all faults are removed, and the mesh must converge.
 
-use super::Stage;
+use super::ActiveRun;
 use crate::check;
 use crate::host::Host;
 use crate::link::Weather;
 use crate::schedule::Schedule;
 use orbweave_model::{Mono, limit};
 
-impl Stage {
-    /// Mends links, disks, executors and the weather, takes adversaries away, starts the
-    /// dead and thaws the frozen. Clocks stay as wrong as they are.
+impl ActiveRun {
+    /// Repairs links, disks and executors, ends packet loss, removes adversaries, restarts crashed hosts and
+    /// thaws frozen ones. Clocks are not corrected.
     ///
-    /// Hosts whose key is revoked, that adversaries had in their hands or in whose place
-    /// another began are off from now on. People hand in again what nobody has any more.
+    /// Hosts that were revoked, controlled by an adversary or replaced stay off. Operators resubmit any
+    /// records that were lost.
     pub fn heal(&mut self, schedule: &Schedule) {
         self.cluster.set_weather(Weather::default());
         self.cluster.heal();
         for host in self.cluster.banish_adversaries() {
-            self.ledger.gone.insert(host);
+            self.ledger.lost_hosts.insert(host);
         }
         let spare = schedule.hosts.iter().flat_map(|group| group.names().into_iter().map(|_| group.spare));
         for (i, spare) in spare.enumerate().collect::<Vec<_>>() {
             let host = &mut self.cluster.hosts[i];
             (host.slow_disk, host.disk_full, host.options.broken) = (None, false, false);
-            // Its process would have ended by itself.
-            if host.node.is_some() && self.ledger.left.contains(&(i, host.life)) {
+            // After a graceful leave, the process would have exited.
+            if host.node.is_some() && self.ledger.graceful_leaves.contains(&(i, host.life)) {
                 self.cluster.kill(i);
             }
-            if self.ledger.gone.contains(&i) || self.ledger.revoked.contains(&i) {
+            if self.ledger.lost_hosts.contains(&i) || self.ledger.revoked.contains(&i) {
                 if self.cluster.hosts[i].node.is_some() {
                     self.cluster.kill(i);
                 }
@@ -43,23 +43,23 @@ impl Stage {
                 self.cluster.discover(i);
             }
         }
-        self.say_again();
+        self.resubmit_lost();
         self.heal_data();
     }
 
-    /// People look what came of their words, and say again what no node took or what was
-    /// lost with its node; and hand in again workloads whose component nobody gives out.
-    fn say_again(&mut self) {
+    /// Resubmits records that were not accepted or were lost with their node, and redeploys workloads whose
+    /// origin can no longer serve the component.
+    fn resubmit_lost(&mut self) {
         let islands = 0..self.cluster.islands();
-        let entries: Vec<Option<usize>> = islands.map(|island| self.entry_of(island)).collect();
-        for (host, command) in self.ledger.words.clone().into_values() {
-            let taken = matches!(self.cluster.hosts[host].replies.get(&command), Some(Ok(())));
+        let entries: Vec<Option<usize>> = islands.map(|island| self.island_entry_host(island)).collect();
+        for (host, command) in self.ledger.submissions.clone().into_values() {
+            let accepted = matches!(self.cluster.hosts[host].replies.get(&command), Some(Ok(())));
             let Some(entry) = entries[self.cluster.island_of[host]] else { continue };
-            if taken && self.is_kept(host, command) {
+            if accepted && self.still_has_record(host, command) {
                 continue;
             }
             if let Some(record) = self.cluster.hosts[host].submission(command).map(<[u8]>::to_vec) {
-                self.say(entry, record);
+                self.submit_and_log(entry, record);
             }
         }
         for (name, spec) in self.ledger.workloads.clone() {
@@ -68,47 +68,53 @@ impl Stage {
             let node = self.cluster.hosts[entry].name.clone();
             let provided = self.cluster.hosts[origin].is_up() && self.has_component(origin, &spec);
             if !spec.deleted && !provided {
-                self.hand_in(&name, spec, &node);
+                self.submit_workload(&name, spec, &node);
             }
         }
     }
 
-    /// Whether the node that took a word still has it: its store may have been deleted, or an older
-    /// one restored, before anybody else heard of it.
-    fn is_kept(&self, host: usize, command: u64) -> bool {
+    /// Returns whether the node that accepted a record still has it. Its store may have been deleted, or
+    /// restored from a backup, before the record was replicated.
+    fn still_has_record(&self, host: usize, command: u64) -> bool {
         let host = &self.cluster.hosts[host];
-        let said = host.submission(command).and_then(|bytes| self.cluster.read(bytes));
-        let held = said.zip(host.node.as_ref()).map(|(said, node)| {
-            node.records().any(|held| held.id() == said.id() && held.hlc() >= said.hlc())
+        let submitted = host.submission(command).and_then(|bytes| self.cluster.read(bytes));
+        let held = submitted.zip(host.node.as_ref()).map(|(submitted, node)| {
+            node.records().any(|held| held.id() == submitted.id() && held.hlc() >= submitted.hlc())
         });
         held.unwrap_or(false)
     }
 
-    /// People say again what was refused for a reason that has passed: a node that has just come up
-    /// takes most others for lost, and changes no voters.
-    pub fn insist(&mut self) {
-        for (host, command) in check::refused(&self.cluster, &self.ledger.words) {
+    /// Resubmits records that were rejected for a temporary reason. For example, a node that has just started
+    /// considers most peers lost, and rejects changes of voters.
+    pub fn resubmit_rejected(&mut self) {
+        for (host, command) in check::refused(&self.cluster, &self.ledger.submissions) {
             let record = self.cluster.hosts[host].submission(command).map(<[u8]>::to_vec);
-            if let (Some(entry), Some(record)) = (self.entry_of(self.cluster.island_of[host]), record) {
-                self.say(entry, record);
+            if let (Some(entry), Some(record)) =
+                (self.island_entry_host(self.cluster.island_of[host]), record)
+            {
+                self.submit_and_log(entry, record);
             }
         }
     }
 
-    /// A host of an island that takes what people say now: none of which the clock is behind.
-    fn entry_of(&self, island: usize) -> Option<usize> {
+    /// Returns a host of the island to submit records to, preferring one whose clock is not behind.
+    fn island_entry_host(&self, island: usize) -> Option<usize> {
         let now = self.cluster.wall();
-        let in_time = |host: &Host| {
-            let shown = host.now(Mono(0) + self.cluster.time()).wall;
-            let corrected = host.up().map(|node| node.corrected(shown));
+        let clock_is_current = |host: &Host| {
+            let local_time = host.now(Mono(0) + self.cluster.time()).wall;
+            let corrected = host.up().map(|node| node.corrected(local_time));
             corrected.is_some_and(|wall| wall + limit::CLOCK_AHEAD_MAX / 2 >= now)
         };
-        let there = || self.cluster.on_land_in(island);
-        there().find(|(_, host)| in_time(host)).or_else(|| there().next()).map(|(i, _)| i)
+        let ground_hosts = || self.cluster.on_land_in(island);
+        ground_hosts()
+            .find(|(_, host)| clock_is_current(host))
+            .or_else(|| ground_hosts().next())
+            .map(|(i, _)| i)
     }
 
-    /// Nodes of an island agree on what shall run, and what shall not does not.
-    fn wants_are_clear(&self, island: usize) -> Result<(), String> {
+    /// Checks that an island's nodes agree on the desired workloads, and that deleted or invalid workloads
+    /// are not running.
+    fn check_desired_state(&self, island: usize) -> Result<(), String> {
         let cluster = &self.cluster;
         let Some((first, node)) = cluster.on_land_in(island).find_map(|(_, host)| Some((host, host.up()?)))
         else {
@@ -117,7 +123,10 @@ impl Stage {
         let workloads = node.workloads();
         for (_, host) in cluster.on_land_in(island) {
             if host.up().is_some_and(|other| !other.wants_the_same(node)) {
-                return Err(format!("{} and {} differ on what shall run", first.name, host.name));
+                return Err(format!(
+                    "{} and {} disagree on which workloads should run",
+                    first.name, host.name
+                ));
             }
         }
         for workload in &workloads {
@@ -129,13 +138,13 @@ impl Stage {
         Ok(())
     }
 
-    /// Nodes agree on who is there, hold the same records, and run what they should.
-    pub fn all_is_well(&self) -> Result<(), String> {
-        (0..self.cluster.islands()).try_for_each(|island| self.wants_are_clear(island))?;
-        check::known(&self.cluster, &self.ledger.words)?;
-        self.has_no_pending_action()?;
+    /// Checks that nodes agree on membership, hold the same records, and run the desired workloads.
+    pub fn check_converged(&self) -> Result<(), String> {
+        (0..self.cluster.islands()).try_for_each(|island| self.check_desired_state(island))?;
+        check::known(&self.cluster, &self.ledger.submissions)?;
+        self.check_no_pending_action()?;
         check::whole(&self.cluster)?;
-        check::has_all_copies(&self.cluster)?;
+        check::check_all_copies(&self.cluster)?;
         check::messages_arrived(&self.cluster)
     }
 }

@@ -1,9 +1,9 @@
-//! What a run covered, and how long recovery took: seen from outside, as checkers see it.
+//! Measures a run's fault coverage and recovery times, observing the nodes from outside as a checker does.
 
 use super::deaths::Deaths;
-use super::filling::Filling;
-use super::reunion::{Measuring, Reunion};
-use super::sky::InContact;
+use super::fill_rate::FillTracker;
+use super::reconvergence::{ReconvergenceTracker, Reunion};
+use super::satellites::ContactTimes;
 use crate::check::{Checker, Observed};
 use crate::cluster::Cluster;
 use crate::host::Instance;
@@ -18,11 +18,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::rc::Rc;
 
-/// False deaths of which the words are kept.
+/// Maximum number of false failure detections whose description is kept.
 const FALSE_DEATHS_MAX: usize = 100;
 
-/// Kinds of record, by their names in reports; all others are one.
-const RECORDS: [(RecordKind, &str); 9] = [
+/// Record kinds and their names in reports. All other kinds are counted as `other`.
+const RECORD_KIND_NAMES: [(RecordKind, &str); 9] = [
     (RecordKind::NODE, "node"),
     (RecordKind::WORKLOAD, "workload"),
     (RecordKind::CLAIM, "claim"),
@@ -34,194 +34,204 @@ const RECORDS: [(RecordKind, &str); 9] = [
     (RecordKind::ALLOTMENT, "allotment"),
 ];
 
-/// How often each thing happened in a run.
+/// The number of occurrences of each kind of fault, record and event in a run.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub struct Coverage(pub BTreeMap<String, u64>);
 
 impl Coverage {
-    fn fault(&mut self, kind: Kind) {
+    fn count_fault(&mut self, kind: Kind) {
         *self.0.entry(format!("fault:{}", kind.name())).or_default() += 1;
     }
 
-    /// Adds what was counted of a kind of record.
-    fn records(&mut self, kind: RecordKind, count: u64) {
-        let name = RECORDS.iter().find(|(known, _)| *known == kind).map_or("other", |(_, name)| name);
+    /// Adds `count` to the counter of a record kind.
+    fn count_records(&mut self, kind: RecordKind, count: u64) {
+        let name =
+            RECORD_KIND_NAMES.iter().find(|(known, _)| *known == kind).map_or("other", |(_, name)| name);
         *self.0.entry(format!("record:{name}")).or_default() += count;
     }
 
-    fn transitions(&mut self, kind: EventKind, count: u64) {
+    fn count_events(&mut self, kind: EventKind, count: u64) {
         *self.0.entry(format!("event:{kind:?}")).or_default() += count;
     }
 
-    /// All that a swarm must come by: each kind of fault and of record, and each transition.
+    /// Returns everything that a swarm must cover: each kind of fault, record and event.
     pub fn wanted() -> Self {
         let mut all = Self::default();
-        Kind::EVENTS.into_iter().chain(Kind::LASTING).for_each(|kind| all.fault(kind));
-        RECORDS.iter().for_each(|(kind, _)| all.records(*kind, 1));
-        all.records(RecordKind(u8::MAX), 1);
-        EventKind::ALL.into_iter().for_each(|kind| all.transitions(kind, 1));
+        Kind::EVENTS.into_iter().chain(Kind::LASTING).for_each(|kind| all.count_fault(kind));
+        RECORD_KIND_NAMES.iter().for_each(|(kind, _)| all.count_records(*kind, 1));
+        all.count_records(RecordKind(u8::MAX), 1);
+        EventKind::ALL.into_iter().for_each(|kind| all.count_events(kind, 1));
         all
     }
 }
 
-/// A middle and a high value of many.
+/// The median and 99th percentile of a sample.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
 pub struct Quantiles {
     /// The median.
     pub p50: Option<u64>,
-    /// 99 of 100 are not above it.
+    /// The 99th percentile.
     pub p99: Option<u64>,
 }
 
 impl Quantiles {
-    pub(crate) fn of(mut all: Vec<u64>) -> Self {
-        all.sort_unstable();
-        let at = |percent: usize| all.get((all.len() * percent).div_ceil(100).saturating_sub(1)).copied();
+    pub(crate) fn from_samples(mut samples: Vec<u64>) -> Self {
+        samples.sort_unstable();
+        let at =
+            |percent: usize| samples.get((samples.len() * percent).div_ceil(100).saturating_sub(1)).copied();
         Self { p50: at(50), p99: at(99) }
     }
 
-    /// Whether nothing was measured.
+    /// Returns whether the sample was empty.
     pub(super) fn is_empty(&self) -> bool {
         self.p50.is_none()
     }
 
-    pub(crate) fn within(self, what: &str, p50_ms: u64, p99_ms: u64) -> Result<(), String> {
+    pub(crate) fn check_limits(self, metric: &str, p50_ms: u64, p99_ms: u64) -> Result<(), String> {
         match (self.p50, self.p99) {
             (Some(p50), Some(p99)) if p50 <= p50_ms && p99 <= p99_ms => Ok(()),
             (Some(p50), Some(p99)) => Err(format!(
-                "{what} took {p50} ms in the median and {p99} ms at most in 99 of 100 cases, not {p50_ms} and {p99_ms}"
+                "{metric} took {p50} ms (median) and {p99} ms (99th percentile), expected at most {p50_ms} \
+                 and {p99_ms} ms"
             )),
-            _ => Err(format!("{what} was never measured")),
+            _ => Err(format!("{metric} was never measured")),
         }
     }
 }
 
-/// A slot that ran on a host which died, until it ran again.
+/// The failover of one slot, from the failure of its host until the slot ran again.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Recovery {
-    /// How long it took, in milliseconds.
+    /// Duration of the outage, in milliseconds.
     pub ms: u64,
-    /// Which slot.
+    /// The slot, as `WORKLOAD/SLOT`.
     pub slot: String,
-    /// When its host died, in milliseconds of the run.
+    /// Time of the host's failure, in milliseconds since the start of the run.
     pub at_ms: u64,
 }
 
 type Slot = (WorkloadName, u32);
 
 #[derive(Debug, Default)]
-pub(super) struct Measured {
+pub(super) struct RunMetrics {
     faults: Coverage,
-    /// How often nodes told of what, and wrote records of which kind.
-    told_of: BTreeMap<EventKind, u64>,
-    written: BTreeMap<RecordKind, u64>,
+    /// Number of events that nodes emitted, by kind.
+    event_counts: BTreeMap<EventKind, u64>,
+    record_counts: BTreeMap<RecordKind, u64>,
     pub false_deaths: Vec<String>,
-    /// Everything that nodes told, if that is wanted.
-    pub told: Option<String>,
-    /// Slots that ran on a host that died, and since when they run nowhere.
-    open: BTreeMap<Slot, Mono>,
-    /// What ran again.
+    /// Log of all node events, if one was requested.
+    pub event_log: Option<String>,
+    /// Slots whose host failed and that are not running anywhere, with the time of the failure.
+    outages: BTreeMap<Slot, Mono>,
+    /// Completed failovers.
     pub recovered: Vec<Recovery>,
-    /// Hosts that said goodbye and are held for gone rightly.
+    /// Hosts that left gracefully, so that declaring them down is correct.
     leaving: BTreeSet<usize>,
     pub deaths: Deaths,
-    /// How fast the fleet fills with some workloads, by how their names begin.
-    pub fillings: BTreeMap<String, Filling>,
-    /// A partition that ended and is not overcome yet, and those that are.
-    pub measuring: Option<Measuring>,
-    /// Whether anybody wants to know of them.
-    reunions_wanted: bool,
+    /// Placement throughput trackers, by workload name prefix.
+    pub fill_trackers: BTreeMap<String, FillTracker>,
+    /// Measurement of a healed partition whose sides have not converged yet.
+    pub reconvergence: Option<ReconvergenceTracker>,
+    /// Whether the scenario has an expectation about reconvergence after partitions.
+    measure_reconvergence: bool,
     reunions: Vec<Reunion>,
-    pub in_contact: InContact,
+    pub in_contact: ContactTimes,
 }
 
-impl Measured {
-    pub fn of(schedule: &Schedule, tell_all: bool) -> Self {
-        let told = tell_all.then(String::new);
-        let reunions_wanted = schedule.expectations.iter().any(|e| matches!(e.that, Expect::Reunited { .. }));
-        let fillings = schedule.expectations.iter().filter_map(|e| match &e.that {
-            Expect::FilledWithin { workloads, .. } => Some((workloads.clone(), Filling::default())),
+impl RunMetrics {
+    pub fn for_schedule(schedule: &Schedule, log_events: bool) -> Self {
+        let event_log = log_events.then(String::new);
+        let measure_reconvergence =
+            schedule.expectations.iter().any(|e| matches!(e.that, Expect::Reunited { .. }));
+        let fill_trackers = schedule.expectations.iter().filter_map(|e| match &e.that {
+            Expect::FilledWithin { workloads, .. } => Some((workloads.clone(), FillTracker::default())),
             _ => None,
         });
-        let fillings = fillings.collect();
-        let mut measured = Self { told, reunions_wanted, fillings, ..Self::default() };
+        let fill_trackers = fill_trackers.collect();
+        let mut measured = Self { event_log, measure_reconvergence, fill_trackers, ..Self::default() };
         let hosts = &schedule.hosts;
-        let lasting = [
+        let whole_run_faults = [
             (Kind::GossipOff, !schedule.links.gossip),
             (Kind::Drift, hosts.iter().any(|host| host.drift_ppm != 0)),
             (Kind::PreviousVersion, hosts.iter().any(|host| host.previous_version)),
             (Kind::OldCertificates, hosts.iter().any(|host| host.certified_hours_ago.is_some())),
             (Kind::Zones, hosts.iter().any(|host| !host.zone.is_empty())),
         ];
-        for (kind, _) in lasting.into_iter().filter(|(_, on)| *on) {
-            measured.fault(kind);
+        for (kind, _) in whole_run_faults.into_iter().filter(|(_, on)| *on) {
+            measured.record_fault(kind);
         }
         measured
     }
 
-    /// A fault took effect.
-    pub fn fault(&mut self, kind: Kind) {
-        self.faults.fault(kind);
+    /// Records that a fault took effect.
+    pub fn record_fault(&mut self, kind: Kind) {
+        self.faults.count_fault(kind);
     }
 
-    /// What the run covered so far.
+    /// Returns the coverage of the run so far.
     pub fn coverage(&self) -> Coverage {
         let mut coverage = self.faults.clone();
-        self.written.iter().for_each(|(kind, count)| coverage.records(*kind, *count));
-        self.told_of.iter().for_each(|(kind, count)| coverage.transitions(*kind, *count));
+        self.record_counts.iter().for_each(|(kind, count)| coverage.count_records(*kind, *count));
+        self.event_counts.iter().for_each(|(kind, count)| coverage.count_events(*kind, *count));
         coverage
     }
 
-    /// Milliseconds from a death until what ran there ran again.
+    /// Returns the time from a host's failure until its slots ran again, in milliseconds.
     pub fn recovery(&self) -> Quantiles {
-        Quantiles::of(self.recovered.iter().map(|recovery| recovery.ms).collect())
+        Quantiles::from_samples(self.recovered.iter().map(|recovery| recovery.ms).collect())
     }
 
-    /// The cut around a side is about to be taken away.
-    pub fn reunites(&mut self, cluster: &Cluster, side: BTreeSet<usize>) {
-        if !self.reunions_wanted {
+    /// Starts measuring reconvergence. Call this just before the partition around `side` heals.
+    pub fn start_reconvergence(&mut self, cluster: &Cluster, side: BTreeSet<usize>) {
+        if !self.measure_reconvergence {
             return;
         }
-        self.reunions.extend(self.measuring.take().map(|before| before.reunion()));
-        self.measuring = Some(Measuring::of(cluster, side));
+        self.reunions.extend(self.reconvergence.take().map(|before| before.reunion()));
+        self.reconvergence = Some(ReconvergenceTracker::start(cluster, side));
     }
 
-    /// Looks whether the sides of a partition that ended hold the same by now.
-    pub fn look(&mut self, cluster: &Cluster) {
-        if let Some(reunion) = self.measuring.as_ref().and_then(|measuring| measuring.ended(cluster)) {
-            self.measuring = None;
+    /// Completes the current reconvergence measurement if all nodes hold the same records.
+    pub fn poll_reconvergence(&mut self, cluster: &Cluster) {
+        if let Some(reunion) =
+            self.reconvergence.as_ref().and_then(|measuring| measuring.result_if_converged(cluster))
+        {
+            self.reconvergence = None;
             self.reunions.push(reunion);
         }
     }
 
-    /// Partitions that ended, those that are not overcome too.
+    /// Returns the measurements of all healed partitions, including those that have not converged.
     pub fn reunions(&self) -> Vec<Reunion> {
-        self.reunions.iter().cloned().chain(self.measuring.as_ref().map(Measuring::reunion)).collect()
+        self.reunions
+            .iter()
+            .cloned()
+            .chain(self.reconvergence.as_ref().map(ReconvergenceTracker::reunion))
+            .collect()
     }
 
-    /// A host is about to lose its power. A slot of it that has two holders, as after a
-    /// partition, goes on at the other.
-    fn killed(&mut self, cluster: &Cluster, i: usize) {
+    /// Records an outage for each slot of a host that is about to lose power. Slots that also run on another
+    /// host, as after a partition, are skipped.
+    fn record_outages(&mut self, cluster: &Cluster, i: usize) {
         let now = Mono(0) + cluster.time();
         let others = cluster.up().filter(|(k, _)| *k != i);
         let elsewhere: BTreeSet<Slot> =
-            others.flat_map(|(_, host)| host.instances.values()).filter_map(running).collect();
-        let lost = cluster.hosts[i].instances.values().filter_map(running);
+            others.flat_map(|(_, host)| host.instances.values()).filter_map(running_slot).collect();
+        let lost = cluster.hosts[i].instances.values().filter_map(running_slot);
         for slot in lost.filter(|slot| !elsewhere.contains(slot)) {
-            self.open.entry(slot).or_insert(now);
+            self.outages.entry(slot).or_insert(now);
         }
     }
 
-    fn event(&mut self, cluster: &Cluster, host: usize, event: &orbweave_core::Event) {
-        *self.told_of.entry(event.kind).or_default() += 1;
+    fn record_event(&mut self, cluster: &Cluster, host: usize, event: &orbweave_core::Event) {
+        *self.event_counts.entry(event.kind).or_default() += 1;
         self.in_contact.observe(cluster, host, event.kind);
         let now = Mono(0) + cluster.time();
-        if let Some(told) = &mut self.told {
+        if let Some(event_log) = &mut self.event_log {
             let (ms, name) = (now.0 / 1_000_000, &cluster.hosts[host].name);
             let cause = event.cause.as_deref().unwrap_or_default();
-            // Writing to a text never fails.
+            // Writing to a `String` never fails.
             let _ = writeln!(
-                told,
+                event_log,
                 "{:6}.{:03} {name} {:?}: {} {cause}",
                 ms / 1_000,
                 ms % 1_000,
@@ -231,10 +241,10 @@ impl Measured {
         }
         match (event.kind, &event.workload, event.slot, event.about) {
             (EventKind::Started, Some(workload), Some(slot), _) => {
-                for (_, filling) in fillings_of(&mut self.fillings, workload.as_str()) {
-                    filling.started(cluster, workload, slot);
+                for (_, tracker) in trackers_for(&mut self.fill_trackers, workload.as_str()) {
+                    tracker.record_start(cluster, workload, slot);
                 }
-                if let Some(since) = self.open.remove(&(workload.clone(), slot)) {
+                if let Some(since) = self.outages.remove(&(workload.clone(), slot)) {
                     self.recovered.push(Recovery {
                         ms: now.since(since).as_millis() as u64,
                         slot: format!("{workload}/{slot}"),
@@ -244,15 +254,16 @@ impl Measured {
             }
             (EventKind::MemberDown, _, _, Some(about)) => {
                 let me = cluster.hosts[host].id;
-                self.deaths.learned(me, about, now);
+                self.deaths.record_detection(me, about, now);
                 let alive = cluster
                     .host_of(&about)
                     .filter(|i| cluster.hosts[*i].is_up() && !self.leaving.contains(i));
                 if let Some(i) = alive
                     && self.false_deaths.len() < FALSE_DEATHS_MAX
                 {
-                    let (who, whom) = (&cluster.hosts[host].name, &cluster.hosts[i].name);
-                    self.false_deaths.push(format!("{who} declared {whom} dead at {} ms", now.0 / 1_000_000));
+                    let (observer, victim) = (&cluster.hosts[host].name, &cluster.hosts[i].name);
+                    self.false_deaths
+                        .push(format!("{observer} declared {victim} down at {} ms", now.0 / 1_000_000));
                 }
             }
             _ => {}
@@ -260,21 +271,21 @@ impl Measured {
     }
 }
 
-fn fillings_of<'a>(
-    fillings: &'a mut BTreeMap<String, Filling>,
+fn trackers_for<'a>(
+    fill_trackers: &'a mut BTreeMap<String, FillTracker>,
     workload: &'a str,
-) -> impl Iterator<Item = (&'a String, &'a mut Filling)> {
-    fillings.iter_mut().filter(|(stem, _)| workload.starts_with(stem.as_str()))
+) -> impl Iterator<Item = (&'a String, &'a mut FillTracker)> {
+    fill_trackers.iter_mut().filter(|(prefix, _)| workload.starts_with(prefix.as_str()))
 }
 
-fn running(instance: &Instance) -> Option<Slot> {
+fn running_slot(instance: &Instance) -> Option<Slot> {
     instance.running.then(|| (instance.workload.clone(), instance.slot))
 }
 
-/// Shows a run to what measures it.
-pub(super) struct Watch(pub Rc<RefCell<Measured>>);
+/// A checker that never fails and only updates the run's metrics.
+pub(super) struct MetricsObserver(pub Rc<RefCell<RunMetrics>>);
 
-impl Checker for Watch {
+impl Checker for MetricsObserver {
     fn name(&self) -> &'static str {
         "measured"
     }
@@ -287,23 +298,25 @@ impl Checker for Watch {
         let mut measured = self.0.borrow_mut();
         match event {
             Observed::Output(Output::Sync { id, bytes }) => {
-                if let Some(measuring) = &mut measured.measuring {
-                    measuring.frame(cluster, host, *id, bytes.len());
+                if let Some(measuring) = &mut measured.reconvergence {
+                    measuring.record_frame(cluster, host, *id, bytes.len());
                 }
             }
-            Observed::Output(Output::Notify(event)) => measured.event(cluster, host, event),
+            Observed::Output(Output::Notify(event)) => measured.record_event(cluster, host, event),
             Observed::Output(Output::Persist { writes, .. }) => {
                 for write in writes {
                     if let Write::PutRecord { key, .. } = write
-                        && let Ok(id) = wire::decode_open::<RecordId>("an identity", key, key.len())
+                        && let Ok(id) = wire::decode_open::<RecordId>("a record ID", key, key.len())
                     {
-                        *measured.written.entry(id.kind).or_default() += 1;
+                        *measured.record_counts.entry(id.kind).or_default() += 1;
                     }
                 }
             }
             Observed::Durable { records, .. } => {
-                if let Some(told) = &mut measured.told {
-                    records.iter().for_each(|record| super::voters::describe(told, cluster, host, record));
+                if let Some(event_log) = &mut measured.event_log {
+                    records
+                        .iter()
+                        .for_each(|record| super::voters::log_voters(event_log, cluster, host, record));
                 }
             }
             Observed::Leaving => {
@@ -313,16 +326,16 @@ impl Checker for Watch {
                 measured.leaving.remove(&host);
             }
             Observed::Killed => {
-                measured.killed(cluster, host);
-                measured.in_contact.killed(cluster, host);
+                measured.record_outages(cluster, host);
+                measured.in_contact.record_kill(cluster, host);
             }
             Observed::Submitted { record, .. } => {
-                // Whatever was to run before: from now on something else shall.
+                // A new specification supersedes the old one, so discard the workload's open outages.
                 if let Some(id) = cluster.read(record).as_ref().map(Record::id) {
-                    for (_, filling) in fillings_of(&mut measured.fillings, &id.key) {
-                        filling.begins(cluster);
+                    for (_, tracker) in trackers_for(&mut measured.fill_trackers, &id.key) {
+                        tracker.record_submission(cluster);
                     }
-                    measured.open.retain(|(workload, _), _| workload.as_str() != id.key);
+                    measured.outages.retain(|(workload, _), _| workload.as_str() != id.key);
                 }
             }
             _ => {}

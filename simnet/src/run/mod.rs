@@ -1,5 +1,5 @@
-//! A run of two phases: first things go wrong while checkers watch, then all is healed
-//! and must come to rest.
+//! A simulation run in two phases: first, faults are injected while checkers observe; then all faults are
+//! healed and the mesh must converge.
 //!
 //! ```
 //! use orbweave_simnet::{FaultOptions, Run, RunOptions};
@@ -11,35 +11,35 @@
 
 mod apply;
 mod boot;
-mod calm;
 mod deaths;
 mod expect;
-mod filling;
+mod fill_rate;
 mod heal;
 mod measure;
 mod operator;
 mod publish;
+mod reconvergence;
 mod report;
-mod reunion;
-mod sky;
+mod satellites;
+mod stability;
 mod stopwatch;
 mod voters;
 
-pub use crate::deciding::WallClock;
-pub use filling::Filled;
+pub use crate::decision_timer::WallClock;
+pub use fill_rate::Filled;
 pub use measure::{Coverage, Quantiles, Recovery};
+pub use reconvergence::Reunion;
 pub use report::{Bytes, Report};
-pub use reunion::Reunion;
 pub use stopwatch::Measurement;
 
 use crate::check::{Checker, Surplus, Violation};
 use crate::cluster::Cluster;
-use crate::deciding::Deciding;
+use crate::decision_timer::DecisionTimer;
 use crate::schedule::{
     DataAction, DataPlan, Expect, Expectation, FaultOptions, PathAction, PathsPlan, Scenario, Schedule,
 };
 use apply::Ledger;
-use measure::{Measured, Watch};
+use measure::{MetricsObserver, RunMetrics};
 use orbweave_model::Mono;
 use std::cell::RefCell;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -47,30 +47,29 @@ use std::rc::Rc;
 use std::time::Duration;
 use stopwatch::Stopwatch;
 
-/// How long a healed mesh may take until all is well.
+/// Maximum time for a healed mesh to converge.
 ///
-/// The longest honest chain of waits: a link that died unseen is noticed (10 s), the next
-/// attempt to reach any host that is lost is as far away as it ever is (60 s), what differs is
-/// reconciled (30 s), a restart that failed often is tried again (60 s), its component is
-/// fetched over a line that others share and compiled (30 s), a slot that was offered in vain
-/// is offered again (10 s), and what was superseded drains. Doubled, since two of these may
-/// follow one another twice.
+/// This is derived from the longest legitimate chain of delays: detecting a dead link (10 s), the maximum
+/// redial backoff (60 s), reconciliation (30 s), the maximum restart backoff (60 s), fetching a component
+/// over a shared link and compiling it (30 s), repeating a failed offer (10 s), and draining the superseded
+/// replica. The sum is doubled, because the chain may occur twice in a row.
 pub const CONVERGE_WITHIN: Duration = Duration::from_secs(400);
-/// How often it is looked whether all is well, and whether it still is.
-const LOOK: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(2));
-/// A fleet of more hosts is looked at less often: a look at ten thousand takes seconds.
-const LARGE: usize = 300;
-/// How often people say again what was refused.
-const INSIST_EVERY: Duration = Duration::from_secs(30);
-/// All is well only if it stays so for this long.
-const STAYS: Duration = Duration::from_secs(20);
+/// Intervals between convergence checks: before the mesh has converged, and while confirming that it stays
+/// converged.
+const CHECK_INTERVALS: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(2));
+/// Number of hosts above which convergence is checked less often. Checking ten thousand hosts takes seconds.
+const LARGE_CLUSTER_HOSTS: usize = 300;
+/// Interval at which the simulated operator resubmits rejected requests.
+const RESUBMIT_INTERVAL: Duration = Duration::from_secs(30);
+/// How long the convergence checks must keep passing before the mesh counts as converged.
+const STABLE_TIME_MIN: Duration = Duration::from_secs(20);
 
-/// What a drawn run is drawn from.
+/// Parameters for generating a random run.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RunOptions {
-    /// How many nodes there are.
+    /// Number of nodes.
     pub nodes: u32,
-    /// What may go wrong.
+    /// The faults that may be generated.
     pub faults: FaultOptions,
 }
 
@@ -80,26 +79,26 @@ impl Default for RunOptions {
     }
 }
 
-/// One run that is about to be.
+/// A configured simulation run that has not been executed yet.
 pub struct Run {
     seed: u64,
     schedule: Schedule,
     paths: Option<PathsPlan>,
     data: Option<DataPlan>,
     checkers: Option<Vec<Box<dyn Checker>>>,
-    also: Vec<Box<dyn Checker>>,
-    tell_all: bool,
-    until_broken: bool,
+    extra_checkers: Vec<Box<dyn Checker>>,
+    record_all_events: bool,
+    stop_on_violation: bool,
     clock: Option<WallClock>,
 }
 
 impl Run {
-    /// The run that a seed gives.
+    /// Generates a random run from a seed.
     pub fn new(seed: u64, options: &RunOptions) -> Self {
         Self::of(Schedule::draw(seed, options.nodes, &options.faults), seed)
     }
 
-    /// The run of a schedule; the seed gives what the schedule leaves open.
+    /// Creates a run from a schedule. The seed determines everything that the schedule leaves unspecified.
     pub fn of(schedule: Schedule, seed: u64) -> Self {
         Self {
             seed,
@@ -107,14 +106,14 @@ impl Run {
             paths: None,
             data: None,
             checkers: None,
-            also: Vec::new(),
-            tell_all: false,
-            until_broken: false,
+            extra_checkers: Vec::new(),
+            record_all_events: false,
+            stop_on_violation: false,
             clock: None,
         }
     }
 
-    /// The run of a whole scenario file.
+    /// Creates a run from a complete scenario, including its `[paths]` and `[data]` tables.
     #[doc(hidden)]
     pub fn of_scenario(scenario: Scenario, seed: u64) -> Self {
         let Scenario { mut schedule, paths, data } = scenario;
@@ -124,36 +123,36 @@ impl Run {
         Self { paths, data, ..Self::of(schedule, seed) }
     }
 
-    /// Measures by this clock how long the run takes.
+    /// Sets the clock that measures the run's real time.
     pub fn timed_by(self, clock: WallClock) -> Self {
         Self { clock: Some(clock), ..self }
     }
 
-    /// Watches with these checkers, in the place of those that always watch.
+    /// Replaces the default checkers with `checkers`.
     pub fn watched_by(self, checkers: Vec<Box<dyn Checker>>) -> Self {
         Self { checkers: Some(checkers), ..self }
     }
 
-    /// Watches with this checker too.
+    /// Adds a checker.
     pub fn watched_also_by(mut self, checker: Box<dyn Checker>) -> Self {
-        self.also.push(checker);
+        self.extra_checkers.push(checker);
         self
     }
 
-    /// Keeps everything that nodes tell for the report's story.
+    /// Records all node events for [`Report::story`].
     pub fn telling_all(self) -> Self {
-        Self { tell_all: true, ..self }
+        Self { record_all_events: true, ..self }
     }
 
-    /// Ends with the first violation and heals nothing then: enough for whoever asks
-    /// again and again whether it fails.
+    /// Makes the run stop at the first violation, without healing. This suits callers that repeatedly test
+    /// only whether a run fails.
     pub fn until_broken(self) -> Self {
-        Self { until_broken: true, ..self }
+        Self { stop_on_violation: true, ..self }
     }
 
-    /// Its hosts, started, for whoever lets time pass by hand.
+    /// Returns the run's cluster with its hosts started, for callers that advance time manually.
     pub fn into_cluster(self) -> Cluster {
-        let mut cluster = boot::cluster(&self.schedule, self.seed);
+        let mut cluster = boot::build_cluster(&self.schedule, self.seed);
         if let Some(plan) = &self.paths {
             cluster.use_paths(plan);
             cluster.watched_also_by(Box::<Surplus>::default());
@@ -163,25 +162,35 @@ impl Run {
         cluster
     }
 
-    /// What will happen.
+    /// Returns the run's schedule.
     pub fn schedule(&self) -> &Schedule {
         &self.schedule
     }
 
-    /// Runs it all. A node that panics is reported as a violation.
+    /// Executes the run. A panic in a node is reported as a violation.
     pub fn execute(self) -> Report {
         let (seed, name) = (self.seed, self.schedule.name.clone());
         let nodes = self.schedule.host_names().len();
         catch_unwind(AssertUnwindSafe(|| self.run())).unwrap_or_else(|panic| {
-            let words = panic.downcast_ref::<String>().cloned();
-            let words = words.or_else(|| panic.downcast_ref::<&str>().map(|s| (*s).to_owned()));
-            Report::of_panic(name, seed, nodes, words.unwrap_or_else(|| "a node panicked".into()))
+            let message = panic.downcast_ref::<String>().cloned();
+            let message = message.or_else(|| panic.downcast_ref::<&str>().map(|s| (*s).to_owned()));
+            Report::from_panic(name, seed, nodes, message.unwrap_or_else(|| "a node panicked".into()))
         })
     }
 
     fn run(self) -> Report {
-        let Self { seed, schedule, paths, data, checkers, also, tell_all, until_broken, clock } = self;
-        let mut cluster = boot::cluster(&schedule, seed);
+        let Self {
+            seed,
+            schedule,
+            paths,
+            data,
+            checkers,
+            extra_checkers,
+            record_all_events,
+            stop_on_violation,
+            clock,
+        } = self;
+        let mut cluster = boot::build_cluster(&schedule, seed);
         if let Some(plan) = &paths {
             cluster.use_paths(plan);
             cluster.watched_also_by(Box::<Surplus>::default());
@@ -189,43 +198,43 @@ impl Run {
         data.iter().for_each(|plan| cluster.use_data(plan));
         let fills = |e: &Expectation| matches!(e.that, Expect::FilledWithin { .. });
         if let Some(clock) = clock.clone().filter(|_| schedule.expectations.iter().any(fills)) {
-            cluster.deciding = Deciding::timed_by(clock);
+            cluster.decision_timer = DecisionTimer::with_clock(clock);
         }
         let stopwatch = Stopwatch::new(clock.unwrap_or_else(|| Rc::new(|| 0.0)));
         if let Some(checkers) = checkers.or_else(|| (!schedule.watched).then(Vec::new)) {
             cluster = cluster.watched_by(checkers);
         }
-        also.into_iter().for_each(|checker| cluster.watched_also_by(checker));
-        let measured = Rc::new(RefCell::new(Measured::of(&schedule, tell_all)));
-        cluster.watched_also_by(Box::new(Watch(measured.clone())));
-        cluster.until_broken = until_broken;
-        let mut stage = Stage {
+        extra_checkers.into_iter().for_each(|checker| cluster.watched_also_by(checker));
+        let measured = Rc::new(RefCell::new(RunMetrics::for_schedule(&schedule, record_all_events)));
+        cluster.watched_also_by(Box::new(MetricsObserver(measured.clone())));
+        cluster.stop_on_violation = stop_on_violation;
+        let mut stage = ActiveRun {
             cluster,
             ledger: Ledger::default(),
             measured,
             stopwatch,
-            broken: Vec::new(),
-            pending: Vec::new(),
+            failed_expectations: Vec::new(),
+            pending_data_actions: Vec::new(),
         };
         boot::start_all(&mut stage.cluster, &schedule);
-        stage.first_phase(&schedule, (paths.as_ref(), data.as_ref()), seed);
+        stage.run_fault_phase(&schedule, (paths.as_ref(), data.as_ref()), seed);
         if !schedule.healed {
             stage.expect_at_end(&schedule, None);
         }
-        if stage.is_over() || !schedule.healed {
+        if stage.should_stop() || !schedule.healed {
             return stage.report(schedule, seed, None, None);
         }
         stage.heal(&schedule);
         let limit = schedule.converge_within_s.map_or(CONVERGE_WITHIN, Duration::from_secs);
-        let late = |after: &str| {
+        let timeout_error = |after: &str| {
             let after = after.to_owned();
             move |why: String| format!("{why}, {limit:?} after {after}")
         };
-        let mut outcome = stage.converge(limit).map_err(late("all was healed"));
+        let mut outcome = stage.converge(limit).map_err(timeout_error("healing"));
         let took = outcome.as_ref().ok().copied();
         if let (Ok(_), Some(calm_s)) = (&outcome, schedule.calm_s) {
-            let calm = stage.stay_calm(Duration::from_secs(calm_s), limit, seed);
-            outcome = calm.map_err(late("one more node went and came back"));
+            let calm = stage.run_stability_phase(Duration::from_secs(calm_s), limit, seed);
+            outcome = calm.map_err(timeout_error("one more node stopped and restarted"));
         }
         stage.expect_at_end(&schedule, took);
         stage.cluster.conclude();
@@ -233,158 +242,161 @@ impl Run {
     }
 }
 
-/// A run in its course.
-struct Stage {
+/// The state of a run in progress.
+struct ActiveRun {
     cluster: Cluster,
     ledger: Ledger,
-    measured: Rc<RefCell<Measured>>,
+    measured: Rc<RefCell<RunMetrics>>,
     stopwatch: Stopwatch,
-    /// What was expected and did not hold.
-    broken: Vec<Violation>,
-    /// Actions of the `[data]` table that wait for their condition.
-    pending: Vec<DataAction>,
+    /// Expectations of the scenario that were not met.
+    failed_expectations: Vec<Violation>,
+    /// Actions of the `[data]` table that are waiting for their condition.
+    pending_data_actions: Vec<DataAction>,
 }
 
-impl Stage {
-    /// Whether nothing more need be known.
-    fn is_over(&self) -> bool {
-        self.cluster.until_broken && !(self.cluster.violations().is_empty() && self.broken.is_empty())
+impl ActiveRun {
+    /// Returns whether the run should stop early because of a violation.
+    fn should_stop(&self) -> bool {
+        self.cluster.stop_on_violation
+            && !(self.cluster.violations().is_empty() && self.failed_expectations.is_empty())
     }
 
-    fn at_ms(&self) -> u64 {
+    fn now_ms(&self) -> u64 {
         self.cluster.time().as_millis() as u64
     }
 
     fn run_to(&mut self, at_ms: u64) {
         let end = Mono(0) + Duration::from_millis(at_ms);
-        while !self.pending.is_empty() && Mono(0) + self.cluster.time() < end {
-            self.cluster.run_until((Mono(0) + self.cluster.time() + operator::POLL).min(end));
+        while !self.pending_data_actions.is_empty() && Mono(0) + self.cluster.time() < end {
+            self.cluster.run_until((Mono(0) + self.cluster.time() + operator::POLL_INTERVAL).min(end));
             self.poll_data_actions();
         }
-        while self.measured.borrow().measuring.is_some() && Mono(0) + self.cluster.time() < end {
-            let next = Mono(0) + self.cluster.time() + reunion::LOOK;
+        while self.measured.borrow().reconvergence.is_some() && Mono(0) + self.cluster.time() < end {
+            let next = Mono(0) + self.cluster.time() + reconvergence::POLL_INTERVAL;
             self.cluster.run_until(next.min(end));
-            self.measured.borrow_mut().look(&self.cluster);
+            self.measured.borrow_mut().poll_reconvergence(&self.cluster);
         }
         self.cluster.run_until(end);
     }
 
-    /// Lets things go wrong.
-    fn first_phase(
+    /// Runs the fault phase.
+    fn run_fault_phase(
         &mut self,
         schedule: &Schedule,
         (paths, data): (Option<&PathsPlan>, Option<&DataPlan>),
         seed: u64,
     ) {
-        let mut agenda: Vec<(u64, Agenda<'_>)> = Vec::new();
-        // What is expected at the moment of an event is expected before it.
-        let timed = schedule.expectations.iter().filter_map(|e| Some((e.at_ms?, Agenda::Expect(&e.that))));
+        let mut agenda: Vec<(u64, ScheduledItem<'_>)> = Vec::new();
+        // An expectation with the same time as an event is checked before the event.
+        let timed =
+            schedule.expectations.iter().filter_map(|e| Some((e.at_ms?, ScheduledItem::Expect(&e.that))));
         agenda.extend(timed);
-        agenda.extend(schedule.events.iter().map(|event| (event.at_ms, Agenda::Event(event))));
-        let of_paths = paths.into_iter().flat_map(|plan| &plan.events);
-        agenda.extend(of_paths.map(|event| (event.at_ms, Agenda::Path(&event.action))));
-        let of_data = data.into_iter().flat_map(|plan| &plan.events);
-        agenda.extend(of_data.map(|event| (event.at_ms, Agenda::Data(&event.action))));
+        agenda.extend(schedule.events.iter().map(|event| (event.at_ms, ScheduledItem::Event(event))));
+        let path_events = paths.into_iter().flat_map(|plan| &plan.events);
+        agenda.extend(path_events.map(|event| (event.at_ms, ScheduledItem::Path(&event.action))));
+        let data_events = data.into_iter().flat_map(|plan| &plan.events);
+        agenda.extend(data_events.map(|event| (event.at_ms, ScheduledItem::Data(&event.action))));
         if let Some(kills) = &schedule.kills {
-            agenda.extend(
-                (0..kills.count).map(|k| {
-                    (kills.from_ms + kills.every_ms * u64::from(k), Agenda::Kill(kills.back_after_ms))
-                }),
-            );
+            agenda.extend((0..kills.count).map(|k| {
+                (kills.from_ms + kills.every_ms * u64::from(k), ScheduledItem::Kill(kills.back_after_ms))
+            }));
         }
         if let Some(window) = &schedule.measured {
-            agenda.extend([(window.from_ms, Agenda::Measure), (window.to_ms, Agenda::Measure)]);
+            agenda.extend([(window.from_ms, ScheduledItem::Measure), (window.to_ms, ScheduledItem::Measure)]);
         }
         agenda.sort_by_key(|(at, _)| *at);
-        let mut victims = crate::dice::Dice::new(seed).child(KILLS);
-        let mut back: std::collections::VecDeque<(u64, usize)> = std::collections::VecDeque::new();
+        let mut victims = crate::dice::Dice::new(seed).child(KILL_RNG_STREAM);
+        let mut restarts: std::collections::VecDeque<(u64, usize)> = std::collections::VecDeque::new();
         for (at, item) in agenda {
-            if self.is_over() {
+            if self.should_stop() {
                 return;
             }
-            while let Some(&(when, host)) = back.front().filter(|(when, _)| *when <= at) {
-                back.pop_front();
+            while let Some(&(when, host)) = restarts.front().filter(|(when, _)| *when <= at) {
+                restarts.pop_front();
                 self.run_to(when);
                 self.start(host);
             }
             self.run_to(at);
             match item {
-                Agenda::Event(event) => self.apply(event),
-                Agenda::Data(action) => self.begin_data_action(action),
-                Agenda::Measure => self.stopwatch.mark(&self.cluster, &self.measured.borrow().in_contact),
-                Agenda::Expect(that) => self.expect_now(that),
-                Agenda::Kill(back_after) => {
-                    if let Some(host) = self.kill_somebody(&mut victims) {
-                        back.push_back((at + back_after, host));
+                ScheduledItem::Event(event) => self.apply(event),
+                ScheduledItem::Data(action) => self.begin_data_action(action),
+                ScheduledItem::Measure => {
+                    self.stopwatch.record_snapshot(&self.cluster, &self.measured.borrow().in_contact)
+                }
+                ScheduledItem::Expect(expectation) => self.expect_now(expectation),
+                ScheduledItem::Kill(back_after) => {
+                    if let Some(host) = self.kill_random_holder(&mut victims) {
+                        restarts.push_back((at + back_after, host));
                     }
                 }
-                Agenda::Path(PathAction::ChangeAddress(name)) => {
+                ScheduledItem::Path(PathAction::ChangeAddress(name)) => {
                     self.cluster.host_named(name).into_iter().for_each(|i| self.cluster.change_address(i));
                 }
-                Agenda::Path(PathAction::CrashRelay { back_after_ms }) => {
+                ScheduledItem::Path(PathAction::CrashRelay { back_after_ms }) => {
                     if let Some(relay) = self.cluster.busiest_relay() {
                         self.cluster.count_path_event("relay-crash");
                         self.cluster.kill(relay);
-                        back.push_back((at + back_after_ms, relay));
-                        back.make_contiguous().sort_by_key(|(when, _)| *when);
+                        restarts.push_back((at + back_after_ms, relay));
+                        restarts.make_contiguous().sort_by_key(|(when, _)| *when);
                     }
                 }
             }
         }
-        for (when, host) in back {
+        for (when, host) in restarts {
             self.run_to(when);
             self.start(host);
         }
         self.run_to(schedule.faults_end_ms());
     }
 
-    /// Waits until all is well and stays so; says how long it took, or what is wrong.
+    /// Runs until the mesh converges and stays converged. Returns the time it took to converge, or the
+    /// condition that is still unmet after `limit`.
     fn converge(&mut self, limit: Duration) -> Result<Duration, String> {
-        let begin = self.cluster.time();
-        let (mut well_since, mut insist_at) = (None, INSIST_EVERY);
+        let start = self.cluster.time();
+        let (mut converged_since, mut resubmit_at) = (None, RESUBMIT_INTERVAL);
         loop {
-            let now = self.cluster.time().saturating_sub(begin);
-            if self.is_over() {
-                return Err("it was broken before".into());
+            let now = self.cluster.time().saturating_sub(start);
+            if self.should_stop() {
+                return Err("the run stopped at an earlier violation".into());
             }
             self.poll_data_actions();
-            match self.all_is_well() {
+            match self.check_converged() {
                 Ok(()) => {
-                    let since = *well_since.get_or_insert(now);
-                    if now.saturating_sub(since) >= STAYS {
+                    let since = *converged_since.get_or_insert(now);
+                    if now.saturating_sub(since) >= STABLE_TIME_MIN {
                         return Ok(since);
                     }
                 }
                 Err(why) if now >= limit => return Err(why),
                 Err(_) => {
-                    well_since = None;
-                    if now >= insist_at {
+                    converged_since = None;
+                    if now >= resubmit_at {
                         self.redeploy_refused();
                         self.repeat_lost_drains();
-                        self.insist();
-                        insist_at = now + INSIST_EVERY;
+                        self.resubmit_rejected();
+                        resubmit_at = now + RESUBMIT_INTERVAL;
                     }
                 }
             }
-            let large = self.cluster.hosts.len() > LARGE;
-            self.cluster.run(match well_since {
-                _ if large => STAYS / 2,
-                Some(_) => LOOK.1,
-                None => LOOK.0,
+            let large = self.cluster.hosts.len() > LARGE_CLUSTER_HOSTS;
+            self.cluster.run(match converged_since {
+                _ if large => STABLE_TIME_MIN / 2,
+                Some(_) => CHECK_INTERVALS.1,
+                None => CHECK_INTERVALS.0,
             });
         }
     }
 }
 
-/// The dice for whom a kill hits.
-const KILLS: u64 = 21;
+/// Id of the random number stream that selects the hosts to kill.
+const KILL_RNG_STREAM: u64 = 21;
 
-enum Agenda<'a> {
+enum ScheduledItem<'a> {
     Event(&'a crate::schedule::Timed),
     Expect(&'a crate::schedule::Expect),
     Kill(u64),
     Path(&'a PathAction),
     Data(&'a DataAction),
-    /// A window of measurement begins or ends.
+    /// The start or end of a measurement window.
     Measure,
 }

@@ -1,6 +1,7 @@
-//! The operator of a `[data]` table: deploys, drains and wipes machines, and loses them.
+//! The simulated operator of a `[data]` table, who deploys workloads and drains, wipes, loses and revokes
+//! machines.
 
-use super::Stage;
+use super::ActiveRun;
 use crate::check;
 use crate::cluster::data::{CONTAINER, STORE};
 use crate::disk::Disk;
@@ -16,46 +17,49 @@ use orbweave_model::{NodeId, WorkloadName};
 use orbweave_state::record::RecordKind;
 use std::time::Duration;
 
-/// How often the operator checks whether a pending action can be taken.
-pub(super) const POLL: Duration = Duration::from_millis(100);
+/// Interval at which the operator checks whether a pending action can be performed.
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const EXCLUSIVE_LEASE_MS: u64 = 5_000;
 
-impl Stage {
-    /// Takes an action now, or as soon as its condition holds.
+impl ActiveRun {
+    /// Performs an action now, or as soon as its precondition holds.
     pub(super) fn begin_data_action(&mut self, action: &DataAction) {
         if let DataAction::Retire { node, at } = action {
             self.cluster.disturb();
             self.cordon(node, ServiceLine::Drained, at);
         }
-        self.pending.push(action.clone());
+        self.pending_data_actions.push(action.clone());
         self.poll_data_actions();
     }
 
     pub(super) fn poll_data_actions(&mut self) {
-        for action in std::mem::take(&mut self.pending) {
+        for action in std::mem::take(&mut self.pending_data_actions) {
             match self.try_data_action(&action) {
                 Some(name) => {
                     self.cluster.disturb();
                     self.cluster.data.iter_mut().for_each(|data| data.count(name));
                 }
-                None => self.pending.push(action),
+                None => self.pending_data_actions.push(action),
             }
         }
     }
 
-    /// The faults are over. Deploys and drains still complete.
+    /// Ends the fault phase for stored data. Pending deploys and drains still complete.
     pub(super) fn heal_data(&mut self) {
-        self.pending.retain(|action| matches!(action, DataAction::Retire { .. } | DataAction::Deploy { .. }));
+        self.pending_data_actions
+            .retain(|action| matches!(action, DataAction::Retire { .. } | DataAction::Deploy { .. }));
         self.cluster.data.iter_mut().for_each(|data| data.begin_audit());
     }
 
-    /// A deploy is refused if its voters are neither those of the last accepted one nor the current ones. The
-    /// operator runs the command again, which reads the current voters.
+    /// Repeats rejected deploys. A deploy is rejected if its voters match neither the last accepted deploy
+    /// nor the current voters; running the command again reads the current voters.
     pub(super) fn redeploy_refused(&mut self) {
-        let refused = check::refused(&self.cluster, &self.ledger.words);
+        let refused = check::refused(&self.cluster, &self.ledger.submissions);
         for name in self.cluster.data_workloads().cloned().collect::<Vec<_>>() {
-            let last = self.ledger.words.iter().find(|(id, _)| id.key == name.as_str());
-            let Some((_, (host, _))) = last.filter(|(_, word)| refused.contains(word)) else { continue };
+            let last = self.ledger.submissions.iter().find(|(id, _)| id.key == name.as_str());
+            let Some((_, (host, _))) = last.filter(|(_, submission)| refused.contains(submission)) else {
+                continue;
+            };
             let Some(spec) = self.ledger.workloads.get(name.as_str()) else { continue };
             let across_zones =
                 self.ledger.options.get(name.as_str()).and_then(|options| options.across_zones);
@@ -69,37 +73,39 @@ impl Stage {
         }
     }
 
-    /// A drain that was started on a machine which has been destroyed since may be known to no other. Its
-    /// `drain --wait` has failed, so the operator runs it again.
+    /// Repeats drains whose only record was on a machine that has since been destroyed. In that case
+    /// `drain --wait` fails, so the operator runs it again.
     pub(super) fn repeat_lost_drains(&mut self) {
         let Some((entry, node)) = self.cluster.up().find_map(|(i, host)| Some((i, host.up()?))) else {
             return;
         };
-        let lost = self.ledger.words.iter().filter(|(id, (host, _))| {
+        let lost = self.ledger.submissions.iter().filter(|(id, (host, _))| {
             id.kind == RecordKind::CORDON
-                && self.ledger.gone.contains(host)
+                && self.ledger.lost_hosts.contains(host)
                 && node.records().all(|held| held.id() != *id)
         });
         let record =
             |(_, (host, command)): (_, &(usize, u64))| self.cluster.hosts[*host].submission(*command);
         for record in lost.filter_map(record).map(<[u8]>::to_vec).collect::<Vec<_>>() {
-            self.say(entry, record);
+            self.submit_and_log(entry, record);
         }
     }
 
-    /// Whether the operator is done.
-    pub(super) fn has_no_pending_action(&self) -> Result<(), String> {
-        let Some(action) = self.pending.first() else { return Ok(()) };
+    /// Checks that the operator has no pending action.
+    pub(super) fn check_no_pending_action(&self) -> Result<(), String> {
+        let Some(action) = self.pending_data_actions.first() else { return Ok(()) };
         let risks = match action {
-            DataAction::Retire { node, at } => self.host(node).zip(self.entry(at)).and_then(|(i, entry)| {
-                Some(self.cluster.hosts[entry].up()?.risks_of_stopping(self.cluster.hosts[i].id))
-            }),
+            DataAction::Retire { node, at } => {
+                self.host(node).zip(self.entry_host(at)).and_then(|(i, entry)| {
+                    Some(self.cluster.hosts[entry].up()?.risks_of_stopping(self.cluster.hosts[i].id))
+                })
+            }
             _ => None,
         };
-        Err(format!("the operator still waits for {action:?}: {risks:?}"))
+        Err(format!("the operator is still waiting to perform {action:?}; risks: {risks:?}"))
     }
 
-    /// Returns the action's name in the report, or None if it has to wait.
+    /// Attempts an action. Returns its name in the report, or `None` if it has to wait.
     fn try_data_action(&mut self, action: &DataAction) -> Option<&'static str> {
         match action {
             DataAction::Deploy { workload, kind, replicas, at } => {
@@ -107,20 +113,20 @@ impl Stage {
             }
             DataAction::Retire { node, at } => {
                 let i = self.host(node)?;
-                if !self.ledger.cordons.contains_key(&i) {
+                if !self.ledger.cordon_generations.contains_key(&i) {
                     // No host was up to receive the command.
                     self.cordon(node, ServiceLine::Drained, at);
                 }
-                let entry = self.entry(at)?;
-                let (id, asked) = (self.cluster.hosts[i].id, self.cluster.hosts[entry].up()?);
+                let entry = self.entry_host(at)?;
+                let (id, queried) = (self.cluster.hosts[i].id, self.cluster.hosts[entry].up()?);
                 let knows_all =
-                    self.cluster.data_workloads().all(|name| asked.current_voters(name).is_some());
-                // The queried node may be out of date, so the command also asks the drained one.
+                    self.cluster.data_workloads().all(|name| queried.current_voters(name).is_some());
+                // The queried node may be out of date, so the command also queries the drained node.
                 let drained = self.cluster.hosts[i].up().filter(|_| self.cluster.can_transfer(entry, i));
-                let objects = |node: &Node| {
+                let blocks_stop = |node: &Node| {
                     node.service(id) != Service::Drained || !node.risks_of_stopping(id).is_empty()
                 };
-                if !knows_all || objects(asked) || drained.is_some_and(objects) {
+                if !knows_all || blocks_stop(queried) || drained.is_some_and(blocks_stop) {
                     return None;
                 }
                 if self.cluster.hosts[i].is_up() {
@@ -139,7 +145,7 @@ impl Stage {
                 (may_lose && self.revoke_node(node, at)).then_some("revoked")
             }
             DataAction::Order { workload, voters, at } => {
-                let (entry, name) = (self.entry(at)?, workload.parse().ok()?);
+                let (entry, name) = (self.entry_host(at)?, workload.parse().ok()?);
                 let after = self.cluster.hosts[entry].up()?.current_voters(&name)?.change();
                 let voters = self.hosts(voters).into_iter().map(|i| self.cluster.hosts[i].id).collect();
                 let record =
@@ -150,16 +156,17 @@ impl Stage {
         }
     }
 
-    /// A host never comes back, and its disk is wiped.
+    /// Permanently removes a host and wipes its disk.
     fn destroy(&mut self, i: usize) {
         self.cluster.kill(i);
-        self.ledger.gone.insert(i);
+        self.ledger.lost_hosts.insert(i);
         let host = &mut self.cluster.hosts[i];
         host.disk = Disk::default();
         host.blobs.clear();
     }
 
-    /// Whether all data that may come to a host has three copies, by the disks of its voters.
+    /// Returns whether all data that could be placed on host `i` has three copies, according to the voters'
+    /// disks.
     fn may_lose(&self, i: usize) -> bool {
         let (cluster, ledger) = (&self.cluster, &self.ledger);
         let is_safe = |name: &WorkloadName| {
@@ -167,16 +174,18 @@ impl Stage {
             let is_exclusive = cluster.data.as_ref().is_some_and(|data| data.exclusive.contains(name));
             let is_elsewhere =
                 |voter: &usize| cluster.hosts[*voter].options.zone != cluster.hosts[i].options.zone;
-            let exists = |voter: &usize| !ledger.gone.contains(voter) && !ledger.revoked.contains(voter);
+            let exists =
+                |voter: &usize| !ledger.lost_hosts.contains(voter) && !ledger.revoked.contains(voter);
             (is_exclusive && voters.iter().all(is_elsewhere))
                 || (voters.len() >= COPIES && voters.iter().all(exists))
         };
         cluster.data_workloads().all(is_safe)
     }
 
-    /// Returns false if no host can receive the command.
+    /// Deploys a workload with stored data. Returns `false` if no host can receive the command.
     fn deploy_data(&mut self, name: &WorkloadName, kind: DataKind, replicas: u32, at: &str) -> bool {
-        let Some((entry, node)) = self.entry(at).and_then(|i| Some((i, self.cluster.hosts[i].up()?))) else {
+        let Some((entry, node)) = self.entry_host(at).and_then(|i| Some((i, self.cluster.hosts[i].up()?)))
+        else {
             return false;
         };
         let options = self.ledger.options.entry(name.to_string()).or_default();
@@ -201,18 +210,18 @@ impl Stage {
             let voters = known
                 .unwrap_or_else(|| first(node.first_voters(name, across_zones), LEASE.0.as_millis() as u64));
             let since = options.stores.as_ref().map_or(self.cluster.wall(), |stores| stores.since);
-            (options.uses, options.stores) = (Some(uses()), Some(StoreVoters { voters, since }));
+            (options.uses, options.stores) = (Some(mesh_store_uses()), Some(StoreVoters { voters, since }));
             options.across_zones = across_zones.then_some(true);
             if let Some(data) = &mut self.cluster.data {
                 data.stores.entry(name.clone()).or_default();
             }
         }
-        self.hand_in(name.as_str(), spec, at)
+        self.submit_workload(name.as_str(), spec, at)
     }
 }
 
-/// One store and one container in the mesh.
-fn uses() -> Uses {
+/// Returns a declaration of one store and one container, both with the `mesh` provider.
+fn mesh_store_uses() -> Uses {
     let (mut uses, mut store, mut container) =
         (Uses::default(), StoreUse::default(), ContainerUse::default());
     (store.url, container.mesh) = (Some(MESH.to_owned()), Some(CONTAINER_BYTES_MAX));

@@ -1,6 +1,6 @@
-//! Messages that instances publish, as an event says.
+//! Applies the actions that publish messages and configure topics and shared stores.
 
-use super::Stage;
+use super::ActiveRun;
 use crate::schedule::{PublishLine, StoresLine, TopicsLine};
 use orbweave_core::exclusive::{Exclusive, LEASE};
 use orbweave_core::messages::{Publication, Topics};
@@ -8,10 +8,11 @@ use orbweave_core::register::StoreVoters;
 use orbweave_model::uses::{MESH, StoreUse, Uses};
 use std::time::Duration;
 
-impl Stage {
-    /// The instances of a workload publish, one after the other. Whether there is any.
+impl ActiveRun {
+    /// Publishes messages from a workload's instances in round-robin order. Returns whether any instance is
+    /// running.
     pub(super) fn publish(&mut self, line: &PublishLine) -> bool {
-        let running = self.cluster.running(&line.workload);
+        let running = self.cluster.hosts_running(&line.workload);
         let Ok(workload) = line.workload.parse() else { return false };
         let mut publication = Publication::new(workload, &*line.topic, vec![0; line.bytes as usize]);
         (publication.lifetime, publication.urgency) =
@@ -22,7 +23,7 @@ impl Stage {
         !running.is_empty()
     }
 
-    /// A workload is handed in with these topics from now on.
+    /// Sets the topics for future submissions of a workload.
     pub(super) fn set_topics(&mut self, line: &TopicsLine) {
         let mut topics = Topics::default();
         (topics.publishes, topics.subscribes) = (line.publishes.clone(), line.subscribes.clone());
@@ -30,7 +31,7 @@ impl Stage {
         options.topics = Some(topics).filter(|topics| !topics.is_empty());
     }
 
-    /// The replicas of a workload share a store from the next time on that it is handed in.
+    /// Adds a shared store to future submissions of a workload.
     pub(super) fn share_store(&mut self, line: &StoresLine) {
         let voters = self.hosts(&line.voters).into_iter().map(|i| self.cluster.hosts[i].id).collect();
         let mut uses = Uses::default();

@@ -1,102 +1,103 @@
-//! What a run showed.
+//! The report of a simulation run.
 
-use super::filling::Filled;
+use super::fill_rate::Filled;
 use super::measure::{Coverage, Quantiles, Recovery};
-use super::reunion::Reunion;
-use super::{Measurement, Stage};
+use super::reconvergence::Reunion;
+use super::{ActiveRun, Measurement};
 use crate::check::Violation;
 use crate::schedule::Schedule;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Bytes a node and second, with all overhead.
+/// Traffic in bytes per node per second, including all overhead.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize)]
 pub struct Bytes {
-    /// Over links on land.
+    /// Traffic on terrestrial links.
     pub land: u64,
-    /// Over links with a satellite at an end: what both ends sent, a satellite and second.
+    /// Traffic in both directions on satellite links, per satellite per second.
     pub orbit: u64,
-    /// The same, a second in which the satellite has a link.
+    /// Traffic in both directions on satellite links, per second in which a satellite is in contact.
     pub orbit_in_contact: u64,
 }
 
-/// What a run showed. Its JSON is one line.
+/// The results of a run. Serializes to one line of JSON.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct Report {
     /// The scenario's name.
     pub scenario: String,
     /// The seed.
     pub seed: u64,
-    /// How many hosts there were.
+    /// Number of hosts.
     pub nodes: usize,
-    /// How much time passed in the run, in seconds.
+    /// Simulated duration of the run, in seconds.
     pub virtual_s: f64,
-    /// How much passed outside, from the making of the hosts to the end, by the clock
-    /// that the run was given; 0 if it was given none.
+    /// Real duration in seconds, from creating the hosts to the end of the run. It is 0 if the run was given
+    /// no clock.
     pub wall_s: f64,
-    /// How many times real time all of it was.
+    /// Ratio of simulated time to real time.
     pub speed: f64,
-    /// What happened: messages that arrived, timers, ends of writes and the like.
+    /// Number of simulator events processed, such as message arrivals, timers and completed writes.
     pub events: u64,
-    /// The window that the schedule wants measured, if it does.
+    /// Measurements for the schedule's `[measured]` window, if it has one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub measured: Option<Measurement>,
-    /// The hash of every output of every node, with its time.
+    /// Hash of all node outputs and their times.
     pub trace: String,
-    /// What was broken that must hold.
+    /// Violations of invariants and expectations.
     pub violations: Vec<Violation>,
-    /// Whether the healed mesh came to rest in time.
+    /// Whether the healed mesh converged within the time limit.
     pub converged: bool,
-    /// From a death until what ran there ran again.
+    /// Time from a host's failure until its slots ran again.
     pub recovery_ms: Quantiles,
-    /// From the publication of a message until an instance of a workload took it.
+    /// Time from the publication of a message until a subscriber's instance accepted it.
     #[serde(skip_serializing_if = "Quantiles::is_empty")]
     pub delivery_ms: Quantiles,
-    /// What nodes sent.
+    /// Traffic sent by the nodes.
     pub bytes_per_node_s: Bytes,
-    /// From a death that is measured until the first placer knew.
+    /// Time from a measured host failure until the first placer detected it.
     #[serde(skip_serializing_if = "Quantiles::is_empty")]
     pub first_placer_ms: Quantiles,
-    /// From such a death until 99 of 100 nodes knew.
+    /// Time from a measured host failure until 99 % of the nodes detected it.
     #[serde(skip_serializing_if = "Quantiles::is_empty")]
     pub nearly_all_ms: Quantiles,
-    /// How fast the fleet filled with which workloads; only where the scenario expects
-    /// something of it.
+    /// Placement throughput, by workload name prefix. Only measured if the scenario has a `filled-within`
+    /// expectation.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub filled: BTreeMap<String, Filled>,
-    /// How often somebody who was up was declared dead by somebody.
+    /// Number of times that a running node was declared down.
     pub false_deaths: usize,
-    /// Partitions that ended, and what it took until both sides held the same; only where
-    /// the scenario expects something of it.
+    /// Cost of reconverging after each healed partition. Only measured if the scenario has a `reunited`
+    /// expectation.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub reunions: Vec<Reunion>,
-    /// The most memory that the process had; whoever may ask the system fills it.
+    /// Peak resident memory of the process, in MiB. Set by the caller, since the library performs no IO.
     pub max_rss_mib: u64,
-    /// How long the healed mesh took.
+    /// Time that the healed mesh took to converge.
     #[serde(skip)]
     pub converged_after: Option<Duration>,
-    /// Why it did not come to rest.
+    /// Reason why the mesh did not converge.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unconverged: Option<String>,
-    /// Each recovery, in order of time.
+    /// All failovers, in chronological order.
     #[serde(skip)]
     pub recoveries: Vec<Recovery>,
-    /// What happened how often.
+    /// Number of occurrences of each kind of fault, record and event.
     #[serde(skip)]
     pub coverage: Coverage,
-    /// The last events of all nodes.
+    /// Log of the most recent events of all nodes.
     #[serde(skip)]
     pub story: String,
 }
 
-/// Words by which two runs that did not come to rest are told apart.
+/// Number of words of the error message used to distinguish runs that did not converge.
 const SYMPTOM_WORDS: usize = 6;
-/// Events of the story that are kept of a run that failed.
-const STORY_LINES: usize = 120;
+/// Number of log lines kept for a failed run.
+const FAILURE_LOG_LINES: usize = 120;
 
 impl Report {
-    /// By what a failing run is known: who noticed it. None if nothing failed.
+    /// Returns the name of the first checker that failed, `unconverged` if the mesh did not converge, or
+    /// `None` if the run passed.
     pub fn failure(&self) -> Option<&str> {
         match self.violations.first() {
             Some(violation) => Some(violation.checker),
@@ -105,8 +106,8 @@ impl Report {
         }
     }
 
-    /// The same more closely: of a mesh that did not come to rest also what was wrong, without
-    /// the names and numbers that differ from run to run.
+    /// Returns a more specific signature than [`failure`](Self::failure). If the mesh did not converge, it
+    /// includes the reason, without the names and numbers that vary between runs.
     pub fn symptom(&self) -> Option<String> {
         let failure = self.failure()?;
         let why = self.unconverged.as_deref().filter(|_| self.violations.is_empty()).unwrap_or_default();
@@ -115,7 +116,7 @@ impl Report {
         Some(format!("{failure} {}", words.join(" ")).trim_end().to_owned())
     }
 
-    pub(super) fn of_panic(scenario: String, seed: u64, nodes: usize, words: String) -> Self {
+    pub(super) fn from_panic(scenario: String, seed: u64, nodes: usize, message: String) -> Self {
         Self {
             scenario,
             seed,
@@ -126,7 +127,7 @@ impl Report {
             events: 0,
             measured: None,
             trace: String::new(),
-            violations: vec![Violation { at_ms: 0, host: None, checker: "panic", words }],
+            violations: vec![Violation { at_ms: 0, host: None, checker: "panic", words: message }],
             converged: false,
             recovery_ms: Quantiles::default(),
             delivery_ms: Quantiles::default(),
@@ -146,7 +147,7 @@ impl Report {
     }
 }
 
-impl Stage {
+impl ActiveRun {
     pub(super) fn report(
         self,
         schedule: Schedule,
@@ -154,18 +155,18 @@ impl Stage {
         took: Option<Duration>,
         unconverged: Option<String>,
     ) -> Report {
-        let Self { cluster, measured, broken, stopwatch, .. } = self;
+        let Self { cluster, measured, failed_expectations: broken, stopwatch, .. } = self;
         let measured = measured.borrow();
         let hosts = cluster.hosts.len();
-        let whole = stopwatch.whole(&cluster, &measured.in_contact);
+        let whole = stopwatch.whole_run(&cluster, &measured.in_contact);
         let mut violations = cluster.violations().to_vec();
         violations.extend(broken);
         let failed = !violations.is_empty() || unconverged.is_some();
         let mut coverage = measured.coverage();
-        let of_paths = cluster.paths.iter().flat_map(|network| &network.coverage);
-        coverage.0.extend(of_paths.map(|(name, count)| (format!("paths:{name}"), *count)));
-        let of_data = cluster.data.iter().flat_map(|data| &data.counts);
-        coverage.0.extend(of_data.map(|(name, count)| (format!("data:{name}"), *count)));
+        let path_coverage = cluster.paths.iter().flat_map(|network| &network.coverage);
+        coverage.0.extend(path_coverage.map(|(name, count)| (format!("paths:{name}"), *count)));
+        let data_coverage = cluster.data.iter().flat_map(|data| &data.counts);
+        coverage.0.extend(data_coverage.map(|(name, count)| (format!("data:{name}"), *count)));
         Report {
             scenario: schedule.name,
             seed,
@@ -179,14 +180,14 @@ impl Stage {
             violations,
             converged: unconverged.is_none(),
             recovery_ms: measured.recovery(),
-            delivery_ms: Quantiles::of(cluster.delivery_ms(None)),
+            delivery_ms: Quantiles::from_samples(cluster.delivery_ms(None)),
             bytes_per_node_s: whole.bytes_per_node_s,
-            first_placer_ms: measured.deaths.first_placer(),
-            nearly_all_ms: measured.deaths.nearly_all(),
+            first_placer_ms: measured.deaths.first_placer_detection_ms(),
+            nearly_all_ms: measured.deaths.nearly_all_detection_ms(),
             filled: measured
-                .fillings
+                .fill_trackers
                 .iter()
-                .map(|(stem, filling)| (stem.clone(), filling.filled()))
+                .map(|(prefix, tracker)| (prefix.clone(), tracker.filled()))
                 .collect(),
             false_deaths: measured.false_deaths.len(),
             reunions: measured.reunions(),
@@ -195,9 +196,9 @@ impl Stage {
             unconverged,
             recoveries: measured.recovered.clone(),
             coverage,
-            story: match &measured.told {
-                Some(told) => told.clone(),
-                None if failed => cluster.story(STORY_LINES),
+            story: match &measured.event_log {
+                Some(event_log) => event_log.clone(),
+                None if failed => cluster.story(FAILURE_LOG_LINES),
                 None => String::new(),
             },
         }

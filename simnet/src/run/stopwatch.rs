@@ -1,107 +1,107 @@
-//! How fast a run was, and what a window of it cost.
+//! Measures simulation speed and traffic, for the whole run and for a time window.
 
 use super::report::Bytes;
-use super::sky::InContact;
+use super::satellites::ContactTimes;
 use crate::cluster::Cluster;
 use crate::link::Class;
 use orbweave_model::Mono;
 use serde::Serialize;
 use std::time::Duration;
 
-/// What a part of a run took.
+/// Speed and traffic during a part of a run.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize)]
 pub struct Measurement {
-    /// How much time passed in the run, in seconds.
+    /// Simulated duration, in seconds.
     pub virtual_s: f64,
-    /// How much passed outside, by the clock that the run was given.
+    /// Real duration in seconds, according to the clock given to the run.
     pub wall_s: f64,
-    /// How many times real time that is.
+    /// Ratio of simulated time to real time.
     pub speed: f64,
-    /// What happened: messages that arrived, timers, ends of writes and the like.
+    /// Number of simulator events processed, such as message arrivals, timers and completed writes.
     pub events: u64,
-    /// What nodes sent: of a window, for each that was up when it began. What satellites'
-    /// links carried is shared by satellites, and what others did by the rest.
+    /// Traffic per node. For a window, only nodes that were up at its start are counted. Satellite traffic is
+    /// divided among the satellites, and other traffic among the remaining nodes.
     pub bytes_per_node_s: Bytes,
 }
 
-/// A state of the run and of the clock outside.
+/// A snapshot of the run's counters and of the real clock.
 #[derive(Debug, Clone, Copy)]
-struct Mark {
+struct CounterSnapshot {
     time: Duration,
     wall_s: f64,
     events: u64,
-    land: u64,
-    orbit: u64,
-    /// How long satellites had a link, all together.
+    land_bytes: u64,
+    orbit_bytes: u64,
+    /// Contact time of all satellites combined.
     contact: Duration,
-    /// Hosts that are up, and how many of them are satellites.
-    up: usize,
+    /// Number of hosts that are up, including satellites.
+    hosts_up: usize,
     satellites: usize,
 }
 
 pub(super) struct Stopwatch {
     clock: super::WallClock,
-    begin: f64,
-    marks: Vec<Mark>,
+    start_wall_s: f64,
+    snapshots: Vec<CounterSnapshot>,
 }
 
 impl Stopwatch {
     pub fn new(clock: super::WallClock) -> Self {
-        Self { begin: clock(), clock, marks: Vec::new() }
+        Self { start_wall_s: clock(), clock, snapshots: Vec::new() }
     }
 
-    pub fn mark(&mut self, cluster: &Cluster, in_contact: &InContact) {
-        self.marks.push(self.now(cluster, in_contact));
+    pub fn record_snapshot(&mut self, cluster: &Cluster, contact_times: &ContactTimes) {
+        self.snapshots.push(self.snapshot(cluster, contact_times));
     }
 
-    /// All of the run so far.
-    pub fn whole(&self, cluster: &Cluster, in_contact: &InContact) -> Measurement {
-        let begin = Mark {
+    /// Returns the measurement for the whole run so far.
+    pub fn whole_run(&self, cluster: &Cluster, contact_times: &ContactTimes) -> Measurement {
+        let start = CounterSnapshot {
             time: Duration::ZERO,
-            wall_s: self.begin,
+            wall_s: self.start_wall_s,
             events: 0,
-            land: 0,
-            orbit: 0,
+            land_bytes: 0,
+            orbit_bytes: 0,
             contact: Duration::ZERO,
-            up: cluster.hosts.len(),
+            hosts_up: cluster.hosts.len(),
             satellites: cluster.hosts.iter().filter(|host| host.is_scheduled()).count(),
         };
-        begin.until(&self.now(cluster, in_contact))
+        start.measure_until(&self.snapshot(cluster, contact_times))
     }
 
-    /// What lies between the two marks, if there were two.
+    /// Returns the measurement between the first two snapshots, if both were taken.
     pub fn window(&self) -> Option<Measurement> {
-        let [from, to] = self.marks.first_chunk()?;
-        Some(from.until(to))
+        let [from, to] = self.snapshots.first_chunk()?;
+        Some(from.measure_until(to))
     }
 
-    fn now(&self, cluster: &Cluster, in_contact: &InContact) -> Mark {
+    fn snapshot(&self, cluster: &Cluster, contact_times: &ContactTimes) -> CounterSnapshot {
         let sent = |class: Class| -> u64 {
             (0..cluster.hosts.len()).map(|i| cluster.meter().of(i as u32, class).bytes).sum()
         };
-        Mark {
+        CounterSnapshot {
             time: cluster.time(),
             wall_s: (self.clock)(),
             events: cluster.events(),
-            land: sent(Class::Lan) + sent(Class::Wan),
-            orbit: sent(Class::Orbit),
-            contact: in_contact.total(Mono(0) + cluster.time()),
-            up: cluster.up().count(),
+            land_bytes: sent(Class::Lan) + sent(Class::Wan),
+            orbit_bytes: sent(Class::Orbit),
+            contact: contact_times.total(Mono(0) + cluster.time()),
+            hosts_up: cluster.up().count(),
             satellites: cluster.up().filter(|(_, host)| host.is_scheduled()).count(),
         }
     }
 }
 
-impl Mark {
-    fn until(&self, end: &Self) -> Measurement {
+impl CounterSnapshot {
+    fn measure_until(&self, end: &Self) -> Measurement {
         let virtual_s = end.time.saturating_sub(self.time).as_secs_f64();
         let wall_s = end.wall_s - self.wall_s;
         let per_node_s =
             |bytes: u64, nodes: usize| (bytes as f64 / virtual_s.max(1.0) / nodes.max(1) as f64) as u64;
-        let orbit = end.orbit - self.orbit;
+        let orbit = end.orbit_bytes - self.orbit_bytes;
         let contact = end.contact.saturating_sub(self.contact).as_secs();
-        // Without satellites, hosts may be linked by radio all the same.
-        let by_radio = if self.satellites > 0 { self.satellites } else { self.up };
+        // Hosts may have radio links even if there are no satellites.
+        let radio_hosts = if self.satellites > 0 { self.satellites } else { self.hosts_up };
         let round = |x: f64, parts: f64| (x * parts).round() / parts;
         Measurement {
             virtual_s,
@@ -109,8 +109,8 @@ impl Mark {
             speed: if wall_s > 0.0 { round(virtual_s / wall_s, 100.0) } else { 0.0 },
             events: end.events - self.events,
             bytes_per_node_s: Bytes {
-                land: per_node_s(end.land - self.land, self.up - self.satellites),
-                orbit: per_node_s(orbit, by_radio),
+                land: per_node_s(end.land_bytes - self.land_bytes, self.hosts_up - self.satellites),
+                orbit: per_node_s(orbit, radio_hosts),
                 orbit_in_contact: orbit.checked_div(contact).unwrap_or(0),
             },
         }

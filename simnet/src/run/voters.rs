@@ -1,12 +1,12 @@
-//! Lines of a trace that show how voters change.
+//! Formats voter changes for the event log.
 
 use crate::cluster::Cluster;
 use orbweave_core::durability::VoterReport;
 use orbweave_state::record::RecordKind;
 use std::fmt::Write as _;
 
-/// Adds a host's view of a workload's voters when a roster of its own becomes durable.
-pub(super) fn describe(trace: &mut String, cluster: &Cluster, i: usize, record: &[u8]) {
+/// Appends host `i`'s view of a workload's voters to `trace` if `record` is that host's own roster.
+pub(super) fn log_voters(trace: &mut String, cluster: &Cluster, i: usize, record: &[u8]) {
     let host = &cluster.hosts[i];
     let Some(record) = cluster.read(record).filter(|record| record.id().author == host.id.into()) else {
         return;

@@ -1,5 +1,5 @@
-//! What happens in a run, as plain data. Hosts go by their names, so that a schedule
-//! can be read, and shortened without renumbering.
+//! The actions of a run, as plain data. Hosts are identified by name, so that a schedule is readable and can
+//! be shrunk without renumbering.
 
 use super::Kind;
 use crate::link::WeatherLine;
@@ -12,263 +12,264 @@ use orbweave_scheduler::quota::Bounds;
 use orbweave_scheduler::rivals::Reconcile;
 use serde::{Deserialize, Serialize};
 
-/// Something that happens at a time of the run.
+/// An action and the time at which it happens.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub struct Timed {
-    /// When, in milliseconds since the beginning.
+    /// Milliseconds since the start of the run.
     pub at_ms: u64,
-    /// What.
+    /// The action.
     #[serde(rename = "do")]
     pub action: Action,
-    /// Of which fault it is a part, where it is drawn.
+    /// Kind of fault that this event belongs to, if it was randomly generated.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub part_of: Option<Kind>,
 }
 
-/// What happens.
+/// A fault, a repair or an operator command.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub enum Action {
-    /// The power of these hosts goes.
+    /// Powers off these hosts.
     Crash(Vec<String>),
-    /// These hosts start, with what their disks hold.
+    /// Starts these hosts from the contents of their disks.
     Start(Vec<String>),
-    /// A host starts that begins in the place of another, which never comes back.
+    /// Permanently removes a host and starts another in its place.
     Replace {
-        /// Which is lost.
+        /// The host to remove.
         node: String,
-        /// Which begins: a spare one.
+        /// The spare host to start.
         by: String,
     },
-    /// The disk image of a host is copied, with its key and store, and a second process begins on
-    /// another host beside the first. Of the two the one that began later ends.
+    /// Copies a host's disk image, including its key and store, and starts it on another host while the
+    /// original is running. The process that started later must exit.
     Clone {
-        /// Whose image.
+        /// The host to copy.
         node: String,
-        /// Where it begins: a spare one.
+        /// The spare host on which the clone starts.
         on: String,
     },
-    /// All gateways of this host's zone lose their power, as the first node of it that is up
-    /// sees them.
+    /// Powers off all gateways of this host's zone, as seen by the zone's first running node.
     LoseGateways(String),
-    /// They start again.
+    /// Restarts the gateways that `LoseGateways` powered off for this host.
     ReturnGateways(String),
-    /// A host says goodbye.
+    /// Makes a host leave the mesh gracefully.
     Leave(String),
-    /// These hosts stand still.
+    /// Suspends the processes on these hosts.
     Freeze(Vec<String>),
-    /// These hosts go on.
+    /// Resumes the processes on these hosts.
     Thaw(Vec<String>),
-    /// Each transaction takes up to so long on a host's disk.
+    /// Sets the maximum latency of transactions on a host's disk.
     SlowDisk {
-        /// Whose.
+        /// The affected host.
         node: String,
-        /// The most, in milliseconds; 0 gives the disk's own speed back.
+        /// Maximum latency in milliseconds; 0 restores normal speed.
         ms: u64,
     },
-    /// A host's disk takes nothing more: what its node writes waits.
+    /// Fills a host's disk, so that its node's writes stay pending.
     FillDisk(String),
-    /// It has room again.
+    /// Frees space on a host's full disk.
     FreeDisk(String),
-    /// A backup is made of a host's store.
+    /// Backs up a host's store.
     BackUp(String),
-    /// A host that is off gets its last backup back, while others went on.
+    /// Restores the last backup of a host that is off, rolling back its state.
     RestoreBackup(String),
-    /// A host that is off loses its store, and keeps its key.
+    /// Deletes the store of a host that is off. The host keeps its key.
     DeleteStore(String),
-    /// A host's wall clock is set.
+    /// Steps a host's wall clock.
     JumpClock {
-        /// Whose.
+        /// The affected host.
         node: String,
-        /// By so many milliseconds, ahead or back.
+        /// Size of the step in milliseconds; negative values set the clock back.
         ms: i64,
     },
-    /// A host's wall clock shows 1970.
+    /// Resets a host's wall clock to 1970.
     ForgetTime(String),
-    /// Nothing passes from some hosts to some others. Cuts add up.
+    /// Blocks traffic in one direction between two groups of hosts. Cuts are counted, so each must be removed
+    /// separately.
     Cut {
-        /// From each of these.
+        /// The sending hosts.
         from: Vec<String>,
-        /// To each of these.
+        /// The receiving hosts.
         to: Vec<String>,
     },
-    /// Takes one such cut away.
+    /// Removes one `Cut`.
     Mend {
-        /// From each of these.
+        /// The sending hosts.
         from: Vec<String>,
-        /// To each of these.
+        /// The receiving hosts.
         to: Vec<String>,
     },
-    /// Nothing passes between these and all others, in either direction. Cuts add up.
+    /// Partitions these hosts from all others, in both directions. Cuts are counted, so each must be removed
+    /// separately.
     Split(Vec<String>),
-    /// Takes one such cut away.
+    /// Removes one `Split`.
     Join(Vec<String>),
-    /// Takes every cut away.
+    /// Removes all cuts and partitions.
     MendAll,
-    /// What goes wrong on all links from now on; nothing does, where it says nothing (`weather = {}`).
+    /// Sets packet loss, duplication and reordering on all links. `weather = {}` turns them off.
     Weather(WeatherLine),
-    /// Components fail to start on a host.
+    /// Makes components fail to start on a host.
     Break(String),
-    /// They start again.
+    /// Undoes `Break`, so that components start on the host again.
     Repair(String),
-    /// What a host runs of a workload ends by itself.
+    /// Makes instances on a host fail.
     FailInstances {
-        /// Where.
+        /// The affected host.
         node: String,
-        /// Which; none means all.
+        /// The workload whose instances fail; all workloads if unset.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         workload: Option<String>,
     },
-    /// Somebody hostile begins.
+    /// Starts an adversary.
     Admit {
-        /// What kind; see [`crate::adversary::by_name`].
+        /// Name of the adversary; see [`crate::adversary::by_name`].
         adversary: String,
-        /// The member that lies, or near which a stranger is.
+        /// The member that becomes malicious, or the host near which an unauthenticated attacker is located.
         node: String,
-        /// Its seed.
+        /// The adversary's seed.
         seed: u64,
     },
-    /// A workload is handed in, new or changed, at a host or the next one that is up.
+    /// Submits a new or changed workload to a host, or to the next one that is up.
     Deploy(Box<Deploy>),
-    /// The topics of a workload, from the next time on that it is handed in.
+    /// Sets the topics for future submissions of a workload.
     Topics(TopicsLine),
-    /// The replicas of a workload share a store, from the next time on that it is handed in.
+    /// Adds a shared store to future submissions of a workload.
     Stores(StoresLine),
-    /// A job is handed in, at a host or the next one that is up. Each of its tasks takes 20 ms.
+    /// Submits a job to a host, or to the next one that is up. Each task takes 20 ms.
     RunJob {
-        /// Its name.
+        /// The job's name.
         job: String,
-        /// Where.
+        /// The host that receives the command.
         node: String,
-        /// How many tasks it has.
+        /// Number of tasks.
         tasks: u32,
-        /// How many go together.
+        /// Number of tasks per batch.
         lot: u32,
-        /// Who looks after it.
+        /// The job coordinators.
         stewards: Vec<String>,
-        /// The job whose output it reads, with as many tasks in as large lots.
+        /// The job whose output this job reads. Both must have the same number of tasks and batch size.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         from: Option<String>,
     },
-    /// An instance of a workload publishes messages, one replica after the other.
+    /// Publishes messages from a workload's replicas in round-robin order.
     Publish(PublishLine),
-    /// Other voters lend the slots of exclusive work from then on, where those of before do, as
-    /// the node knows at which it is said.
+    /// Replaces the voters of exclusive work or of a shared store. Has no effect unless the receiving node
+    /// sees the previous voters as active.
     ChangeVoters {
-        /// Of which workload.
+        /// The workload.
         workload: String,
-        /// Where it is said.
+        /// The host that receives the command.
         node: String,
-        /// Who they are.
+        /// The new voters.
         voters: Vec<String>,
     },
-    /// A workload is deleted.
+    /// Deletes a workload.
     Delete {
-        /// Which.
+        /// The workload to delete.
         workload: String,
-        /// Where it is said.
+        /// The host that receives the command.
         node: String,
     },
-    /// An operator takes a node out of service, or back into it.
+    /// Cordons, drains or reopens a node.
     Cordon {
-        /// Which.
+        /// The affected node.
         node: String,
-        /// What it is from then on.
+        /// The node's new service state.
         service: ServiceLine,
-        /// Where it is said.
+        /// The host that receives the command.
         at: String,
     },
-    /// A namespace has another quota.
+    /// Sets a namespace's quota.
     Quota {
-        /// Which.
+        /// The namespace.
         namespace: Namespace,
-        /// What all its replicas may have.
+        /// Limits on the total resources of the namespace's replicas.
         bounds: Bounds,
-        /// Where it is said.
+        /// The host that receives the command.
         at: String,
     },
-    /// The roots revoke a node's key.
+    /// Revokes a node's key with the root keys.
     RevokeNode {
-        /// Whose.
+        /// The node to revoke.
         node: String,
-        /// Where it is said.
+        /// The host that receives the command.
         at: String,
     },
-    /// The roots revoke the second publisher; its releases stop everywhere.
+    /// Revokes the second publisher key, which stops its releases on all nodes.
     RevokePublisher {
-        /// Where it is said.
+        /// The host that receives the command.
         at: String,
     },
 }
 
-/// A workload as it shall be.
+/// The desired state of a workload.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub struct Deploy {
-    /// Its name.
+    /// The workload's name.
     pub workload: String,
-    /// Where it is handed in.
+    /// The host that receives the command.
     pub node: String,
-    /// How many run.
+    /// Number of replicas.
     pub replicas: u32,
-    /// What labels a node must have, as `tier=edge`.
+    /// Labels that a node must have, such as `tier=edge`.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub requires: String,
-    /// The sequence number of its release; it never goes down.
-    #[serde(default = "one", skip_serializing_if = "is_one")]
+    /// Sequence number of the release. It must never decrease.
+    #[serde(default = "default_release", skip_serializing_if = "is_default_release")]
     pub release: u64,
-    /// A variable of its environment, so that a change starts it anew.
+    /// Value of an environment variable. Changing it restarts the replicas.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub variable: u64,
-    /// The size of its component.
-    #[serde(default = "small", skip_serializing_if = "is_small")]
+    /// Size of the component.
+    #[serde(default = "default_component_bytes", skip_serializing_if = "is_default_component_bytes")]
     pub bytes: u64,
-    /// Whether the second publisher signs it, who may be revoked.
+    /// Whether the release is signed by the second publisher key, which `RevokePublisher` revokes.
     #[serde(default, skip_serializing_if = "is_false")]
     pub second_publisher: bool,
-    /// What one replica takes of a processor, in thousandths.
-    #[serde(default = "tenth", skip_serializing_if = "is_tenth")]
+    /// CPU required per replica, in thousandths of a core.
+    #[serde(default = "default_cpu_milli", skip_serializing_if = "is_default_cpu_milli")]
     pub cpu_milli: u32,
-    /// The power that one replica draws on average, in thousandths of a watt.
+    /// Average power draw per replica, in milliwatts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub power_milliwatt: Option<u32>,
-    /// Wishes and rules about where replicas are.
+    /// Placement preferences and constraints.
     #[serde(default, skip_serializing_if = "Policy::is_empty")]
     pub policy: Policy,
-    /// How many slots at a time go to what is new; all at once where there is none.
+    /// Rollout settings. If unset, all slots are updated simultaneously.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rollout: Option<RolloutLine>,
-    /// Whose it is.
+    /// The workload's namespace.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub namespace: Option<Namespace>,
-    /// Which of several holders keeps a slot after a partition.
+    /// Policy that decides which holder keeps a slot after a partition.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reconcile: Option<Reconcile>,
-    /// What it promises while the mesh is in pieces.
+    /// The workload's behaviour during a partition.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub partition: Option<Contract>,
-    /// Who lends its slots, where each runs on one node at a time.
+    /// Voters and lease duration, if the workload is exclusive work.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub exclusive: Option<ExclusiveLine>,
-    /// Whether its instances never come up.
+    /// Whether the instances always fail to start.
     #[serde(default, skip_serializing_if = "is_false")]
     pub bad: bool,
 }
 
 impl Deploy {
-    /// A small workload that runs anywhere.
+    /// Creates a small workload that can run on any node.
     pub fn new(workload: String, node: String, replicas: u32) -> Self {
         Self {
             workload,
             node,
             replicas,
             requires: String::new(),
-            release: one(),
+            release: default_release(),
             variable: 0,
-            bytes: small(),
+            bytes: default_component_bytes(),
             second_publisher: false,
-            cpu_milli: tenth(),
+            cpu_milli: default_cpu_milli(),
             power_milliwatt: None,
             policy: Policy::default(),
             rollout: None,
@@ -281,81 +282,81 @@ impl Deploy {
     }
 }
 
-/// The topics of a workload as they are written in files.
+/// A workload's topics in a scenario file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub struct TopicsLine {
-    /// Its name.
+    /// The workload's name.
     pub workload: String,
-    /// What it may publish to.
+    /// Topics that the workload may publish to.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub publishes: Vec<TopicFilter>,
-    /// What it subscribes to.
+    /// Topics that the workload subscribes to.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub subscribes: Vec<TopicFilter>,
 }
 
-/// Who keeps the store that replicas share, as it is written in files.
+/// The voters of a workload's shared store in a scenario file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub struct StoresLine {
     /// The workload.
     pub workload: String,
-    /// One, three or five hosts of its zone.
+    /// One, three or five hosts in the workload's zone.
     pub voters: Vec<String>,
 }
 
-/// Messages as they are written in files.
+/// A series of published messages in a scenario file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub struct PublishLine {
-    /// Who publishes.
+    /// The publishing workload.
     pub workload: String,
     /// The topic.
     pub topic: String,
-    /// How many.
-    #[serde(default = "once", skip_serializing_if = "is_once")]
+    /// Number of messages.
+    #[serde(default = "default_times", skip_serializing_if = "is_default_times")]
     pub times: u32,
-    /// The length of each.
-    #[serde(default = "short", skip_serializing_if = "is_short")]
+    /// Size of each message.
+    #[serde(default = "default_message_bytes", skip_serializing_if = "is_default_message_bytes")]
     pub bytes: u32,
-    /// For how long they are of use.
-    #[serde(default = "day", skip_serializing_if = "is_day")]
+    /// Time to live of each message, in seconds.
+    #[serde(default = "default_lifetime_s", skip_serializing_if = "is_default_lifetime_s")]
     pub lifetime_s: u64,
     /// 0 for bulk, 1 for normal, 2 for expedited.
-    #[serde(default = "normal", skip_serializing_if = "is_normal")]
+    #[serde(default = "default_urgency", skip_serializing_if = "is_default_urgency")]
     pub urgency: u8,
 }
 
-/// What makes work exclusive, as it is written in files.
+/// The settings of exclusive work in a scenario file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub struct ExclusiveLine {
-    /// The hosts that lend its slots.
+    /// The hosts that grant leases for the workload's slots.
     pub voters: Vec<String>,
-    /// For how long, in milliseconds.
+    /// Lease duration, in milliseconds.
     pub lease_ms: u64,
 }
 
-/// A rollout as it is written in files.
+/// Rollout settings in a scenario file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub struct RolloutLine {
-    /// Slots that may be without a settled instance at once.
+    /// Maximum number of slots without a settled instance.
     pub at_a_time: u32,
     /// How long an instance must run to count as settled, in milliseconds.
     pub settle_ms: u64,
 }
 
-/// [`Service`] as it is written in files.
+/// A [`Service`] state in a scenario file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum ServiceLine {
-    /// It takes work.
+    /// The node accepts work.
     Open,
-    /// It takes nothing new.
+    /// The node accepts no new work.
     Cordoned,
-    /// What it holds goes to others.
+    /// The node's work moves to other nodes.
     Drained,
 }
 
@@ -370,7 +371,7 @@ impl From<ServiceLine> for Service {
 }
 
 impl Action {
-    /// The hosts that it names.
+    /// Returns the names of the hosts that this action refers to.
     pub fn hosts(&self) -> Vec<&str> {
         match self {
             Self::Crash(nodes)
@@ -415,11 +416,11 @@ impl Action {
     }
 }
 
-fn one() -> u64 {
+fn default_release() -> u64 {
     1
 }
 
-fn is_one(n: &u64) -> bool {
+fn is_default_release(n: &u64) -> bool {
     *n == 1
 }
 
@@ -427,52 +428,52 @@ fn is_zero(n: &u64) -> bool {
     *n == 0
 }
 
-fn small() -> u64 {
+fn default_component_bytes() -> u64 {
     1_000
 }
 
-fn is_small(n: &u64) -> bool {
-    *n == small()
+fn is_default_component_bytes(n: &u64) -> bool {
+    *n == default_component_bytes()
 }
 
-fn tenth() -> u32 {
+fn default_cpu_milli() -> u32 {
     100
 }
 
-fn is_tenth(n: &u32) -> bool {
-    *n == tenth()
+fn is_default_cpu_milli(n: &u32) -> bool {
+    *n == default_cpu_milli()
 }
 
-fn once() -> u32 {
+fn default_times() -> u32 {
     1
 }
 
-fn is_once(n: &u32) -> bool {
-    *n == once()
+fn is_default_times(n: &u32) -> bool {
+    *n == default_times()
 }
 
-fn short() -> u32 {
+fn default_message_bytes() -> u32 {
     100
 }
 
-fn is_short(n: &u32) -> bool {
-    *n == short()
+fn is_default_message_bytes(n: &u32) -> bool {
+    *n == default_message_bytes()
 }
 
-fn day() -> u64 {
+fn default_lifetime_s() -> u64 {
     24 * 3_600
 }
 
-fn is_day(n: &u64) -> bool {
-    *n == day()
+fn is_default_lifetime_s(n: &u64) -> bool {
+    *n == default_lifetime_s()
 }
 
-fn normal() -> u8 {
+fn default_urgency() -> u8 {
     1
 }
 
-fn is_normal(n: &u8) -> bool {
-    *n == normal()
+fn is_default_urgency(n: &u8) -> bool {
+    *n == default_urgency()
 }
 
 fn is_false(b: &bool) -> bool {

@@ -19,5 +19,6 @@ pub const LIARS: [&str; 14] = [
     "meddles-in-jobs",
     "meddles-in-messages",
 ];
-/// Those of them that faults draw. The last is drawn with the messages about which it lies.
+/// Number of leading `LIARS` entries that random fault schedules choose from. The last entry is chosen only
+/// together with the messages that it attacks.
 pub const LIARS_DRAWN: usize = LIARS.len() - 1;

@@ -1,4 +1,5 @@
-//! The `[data]` table of a scenario: clients of stored data, and an operator who replaces machines.
+//! The `[data]` table of a scenario, which configures clients of stored data and an operator that replaces
+//! machines.
 
 use super::{Schedule, TIME_MAX_S};
 use orbweave_core::durability::REPLACE_AFTER;
@@ -7,15 +8,16 @@ use orbweave_model::WorkloadName;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// With this table, every host writes and reads keys and objects of the stores that it deploys.
+/// Settings for stored data. With this table, every host writes and reads keys and objects in the stores that
+/// the table deploys.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
 pub struct DataPlan {
-    /// How long a voter may be dead before it is replaced.
+    /// Delay before a dead voter is replaced.
     pub replace_after_ms: u64,
-    /// The mean time between two operations of one host on one workload.
+    /// Mean time between two operations of one host on one workload.
     pub operation_every_ms: u64,
-    /// Expects every write of a key to succeed within this time.
+    /// If set, every write of a key must succeed within this time.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub writes_within_ms: Option<u64>,
     /// The operator's actions.
@@ -51,9 +53,9 @@ pub struct DataEvent {
 pub enum DataAction {
     /// Deploys a workload with voters that the host chooses. A later deploy records the current voters.
     Deploy {
-        /// Its name.
+        /// The workload's name.
         workload: String,
-        /// Its data.
+        /// The kind of data that the workload stores.
         kind: DataKind,
         /// The number of replicas.
         replicas: u32,
@@ -67,16 +69,16 @@ pub enum DataAction {
         /// The host that receives the command.
         at: String,
     },
-    /// A host and its disk are lost without warning, as soon as all data has three copies.
+    /// Destroys a host and its disk without warning, as soon as all data has three copies.
     Lose(String),
-    /// A host's key is revoked, as soon as all data has three copies.
+    /// Revokes a host's key, as soon as all data has three copies.
     Revoke {
         /// The host to revoke.
         node: String,
         /// The host that receives the command.
         at: String,
     },
-    /// Names a workload's next voters.
+    /// Chooses a workload's next voters.
     Order {
         /// The workload.
         workload: String,
@@ -87,20 +89,20 @@ pub enum DataAction {
     },
 }
 
-/// The data of a workload.
+/// The kind of data that a workload stores.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum DataKind {
     /// A key-value store and a container.
     Stores,
-    /// The same, with voters in different zones.
+    /// A key-value store and a container, with voters in different zones.
     StoresAcrossZones,
     /// The leases and counters of exclusive work.
     Exclusive,
 }
 
 impl DataAction {
-    /// The hosts that it names.
+    /// Returns the names of the hosts that this action refers to.
     fn hosts(&self) -> Vec<&String> {
         match self {
             Self::Deploy { at: node, .. } | Self::Lose(node) => vec![node],
@@ -120,30 +122,30 @@ impl DataAction {
             && (!(1..=VOTERS_MAX).contains(&voters.len())
                 || voters.iter().collect::<BTreeSet<_>>().len() < voters.len())
         {
-            return Err(format!("an order names 1 to {VOTERS_MAX} different hosts"));
+            return Err(format!("an order must name 1 to {VOTERS_MAX} distinct hosts"));
         }
         Ok(())
     }
 }
 
 impl DataPlan {
-    /// The time of the last event, in milliseconds.
+    /// Returns the time of the last event, in milliseconds.
     pub(crate) fn end_ms(&self) -> u64 {
         self.events.iter().map(|event| event.at_ms).max().unwrap_or(0)
     }
 
-    /// Drops the events that name a host which a shrunk schedule no longer has.
+    /// Removes events that refer to hosts missing from a shrunk schedule.
     pub fn retain_hosts_of(&mut self, schedule: &Schedule) {
         let names = schedule.host_names();
         self.events.retain(|event| event.action.hosts().into_iter().all(|name| names.contains(name)));
     }
 
-    /// Checks that the plan fits a schedule.
+    /// Validates the plan against a schedule.
     pub(super) fn check(&self, schedule: &Schedule) -> Result<(), String> {
         let names = schedule.host_names();
         self.events.iter().try_for_each(|event| event.action.check(&names))?;
         if self.end_ms().max(self.replace_after_ms).max(self.operation_every_ms) > TIME_MAX_S * 1_000 {
-            return Err(format!("a time is longer than {TIME_MAX_S} s"));
+            return Err(format!("a time exceeds the limit of {TIME_MAX_S} s"));
         }
         if self.operation_every_ms == 0 {
             return Err("operation-every-ms must be at least 1".into());

@@ -1,184 +1,191 @@
-//! Schedules as TOML.
+//! Parses, validates and writes schedules as TOML.
 
-use super::bounds::HOSTS_MAX;
+use super::validate::HOSTS_MAX;
 use super::{Action, Expect, Hosts, Schedule, TIME_MAX_S};
 use std::collections::BTreeSet;
 
-/// Why a scenario file cannot be used. Nothing was run.
+/// An error in a scenario file, detected before the run starts.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ScenarioError {
-    /// It is no TOML, or a field is unknown, missing or of the wrong type.
+    /// The file is not valid TOML, or a field is unknown, missing or of the wrong type.
     #[error("{0}")]
     Toml(String),
-    /// A field says what cannot be.
+    /// A field has an invalid value.
     #[error("line {line}: {field}: {why}")]
     Field {
-        /// The line, counted from 1.
+        /// The line number, starting at 1.
         line: usize,
-        /// The field.
+        /// The field's name.
         field: String,
-        /// What is wrong with it.
+        /// Description of the problem.
         why: String,
     },
 }
 
-/// The longest run under a sky, in seconds: a hundred days.
+/// Maximum duration of a run with a `[sky]` table, in seconds (100 days).
 const SKY_MAX_S: u64 = 100 * 24 * 3_600;
 
 impl Schedule {
-    /// Reads a scenario file. An error names the line and the field.
+    /// Parses and validates a scenario file. Errors name the line and the field.
     pub fn parse(text: &str) -> Result<Self, ScenarioError> {
         let schedule: Self = toml::from_str(text).map_err(|e| ScenarioError::Toml(e.to_string()))?;
-        schedule.checked(text)
+        schedule.validate(text)
     }
 
-    /// The scenario file of this schedule.
+    /// Formats this schedule as a scenario file.
     pub fn to_toml(&self) -> String {
-        // Plain data with text keys always has a form in TOML.
+        // Plain data with string keys can always be serialized as TOML.
         toml::to_string(self).unwrap_or_else(|error| format!("# {error}\n"))
     }
 
-    fn checked(mut self, text: &str) -> Result<Self, ScenarioError> {
-        let at = |nth: usize, table: &str| {
+    fn validate(mut self, text: &str) -> Result<Self, ScenarioError> {
+        let error_at = |nth: usize, table: &str| {
             let line = line_of(text, table, nth);
             move |(field, why): (&str, String)| ScenarioError::Field { line, field: field.to_owned(), why }
         };
-        let plain = |field: &str, why: String| at(0, field)((field, why));
+        let field_error = |field: &str, why: String| error_at(0, field)((field, why));
         for (field, seconds) in [
             ("faults-s", Some(self.faults_s)),
             ("converge-within-s", self.converge_within_s),
             ("calm-s", self.calm_s),
         ] {
             if let Some(seconds) = seconds.filter(|seconds| *seconds > TIME_MAX_S) {
-                return Err(plain(field, format!("{seconds} s; at most {TIME_MAX_S}")));
+                return Err(field_error(field, format!("{seconds} s exceeds the maximum of {TIME_MAX_S}")));
             }
         }
-        self.links.check().map_err(at(0, "[links]"))?;
+        self.links.check().map_err(error_at(0, "[links]"))?;
         if let Some(sky) = &self.sky {
-            sky.check().map_err(at(0, "[sky]"))?;
+            sky.check().map_err(error_at(0, "[sky]"))?;
         }
         if let Some(kills) = &self.kills {
-            kills.check().map_err(at(0, "[kills]"))?;
+            kills.check().map_err(error_at(0, "[kills]"))?;
         }
         if let Some(window) = &self.measured {
-            window.check().map_err(at(0, "[measured]"))?;
+            window.check().map_err(error_at(0, "[measured]"))?;
         }
         if let Some(options) = &self.random {
-            options.check().map_err(|why| at(0, "[random]")(("random", why)))?;
+            options.check().map_err(|why| error_at(0, "[random]")(("random", why)))?;
         }
         let total: u64 = self.hosts.iter().map(|group| u64::from(group.count.unwrap_or(1))).sum();
         if total == 0 || total > u64::from(HOSTS_MAX) {
-            let why = format!("{total} hosts; 1 to {HOSTS_MAX} may be");
-            return Err(at(0, "[[hosts]]")(("hosts.count", why)));
+            let why = format!("{total} hosts; expected 1 to {HOSTS_MAX}");
+            return Err(error_at(0, "[[hosts]]")(("hosts.count", why)));
         }
         let mut names = BTreeSet::new();
         for (nth, group) in self.hosts.iter().enumerate() {
-            let wrong = at(nth, "[[hosts]]");
-            group.check(self.sky.is_some()).map_err(wrong)?;
-            if let Some(twice) = group.names().into_iter().find(|name| !names.insert(name.clone())) {
-                return Err(wrong(("hosts.name", format!("there are two hosts called {twice}"))));
+            let table_error = error_at(nth, "[[hosts]]");
+            group.check(self.sky.is_some()).map_err(table_error)?;
+            if let Some(duplicate) = group.names().into_iter().find(|name| !names.insert(name.clone())) {
+                return Err(table_error(("hosts.name", format!("duplicate host name {duplicate}"))));
             }
         }
-        let fits = |action: &Action| match action.hosts().into_iter().find(|name| !names.contains(*name)) {
-            Some(unknown) => Err(format!("there is no host {unknown:?}")),
-            None => action.check(),
-        };
-        let late = |at_ms: u64| at_ms > TIME_MAX_S * 1_000;
-        let too_late = || format!("later than {TIME_MAX_S} s");
+        let check_action =
+            |action: &Action| match action.hosts().into_iter().find(|name| !names.contains(*name)) {
+                Some(unknown) => Err(format!("there is no host {unknown:?}")),
+                None => action.check(),
+            };
+        let is_too_late = |at_ms: u64| at_ms > TIME_MAX_S * 1_000;
+        let too_late = || format!("exceeds the time limit of {TIME_MAX_S} s");
         for (nth, event) in self.events.iter().enumerate() {
-            let wrong = at(nth, "[[event]]");
-            if late(event.at_ms) {
-                return Err(wrong(("event.at-ms", too_late())));
+            let table_error = error_at(nth, "[[event]]");
+            if is_too_late(event.at_ms) {
+                return Err(table_error(("event.at-ms", too_late())));
             }
-            fits(&event.action).map_err(|why| wrong(("event.do", why)))?;
+            check_action(&event.action).map_err(|why| table_error(("event.do", why)))?;
         }
         for (nth, repeat) in std::mem::take(&mut self.repeats).iter().enumerate() {
-            let wrong = at(nth, "[[repeat]]");
-            let events = repeat.events().map_err(|why| wrong(("repeat.do", why)))?;
-            if events.iter().any(|event| late(event.at_ms)) {
-                return Err(wrong(("repeat.every-ms", too_late())));
+            let table_error = error_at(nth, "[[repeat]]");
+            let events = repeat.events().map_err(|why| table_error(("repeat.do", why)))?;
+            if events.iter().any(|event| is_too_late(event.at_ms)) {
+                return Err(table_error(("repeat.every-ms", too_late())));
             }
             events
                 .iter()
-                .try_for_each(|event| fits(&event.action))
-                .map_err(|why| wrong(("repeat.do", why)))?;
+                .try_for_each(|event| check_action(&event.action))
+                .map_err(|why| table_error(("repeat.do", why)))?;
             self.events.extend(events);
         }
         // All contacts are computed before the run.
-        if self.sky.is_some() && self.length_max().as_secs() > SKY_MAX_S {
-            let why = format!("under a sky a run takes at most {SKY_MAX_S} s, healing and calm included");
-            return Err(plain("faults-s", why));
+        if self.sky.is_some() && self.max_duration().as_secs() > SKY_MAX_S {
+            let why = format!(
+                "a run with [sky] can last at most {SKY_MAX_S} s, including the recovery and stability \
+                 phases"
+            );
+            return Err(field_error("faults-s", why));
         }
-        // Whoever is hostile acts in the first mesh's time, on hosts of any.
-        let several = self.hosts.iter().any(|group| group.island > 0 || group.islands > 1);
-        let alone = "nobody hostile can be where meshes stand side by side (islands)";
+        // Adversaries run on the first island's timeline, but could act on hosts of any island.
+        let has_islands = self.hosts.iter().any(|group| group.island > 0 || group.islands > 1);
+        let unsupported = "adversaries are not supported with several islands";
         let hostile = self.events.iter().position(|event| matches!(event.action, Action::Admit { .. }));
-        if let Some(nth) = hostile.filter(|_| several) {
-            return Err(at(nth, "[[event]]")(("event.do", alone.to_owned())));
+        if let Some(nth) = hostile.filter(|_| has_islands) {
+            return Err(error_at(nth, "[[event]]")(("event.do", unsupported.to_owned())));
         }
-        if self.random.as_ref().is_some_and(|options| several && options.stranger + options.liar > 0) {
-            return Err(at(0, "[random]")(("random", format!("{alone}: write stranger = 0 and liar = 0"))));
+        if self.random.as_ref().is_some_and(|options| has_islands && options.stranger + options.liar > 0) {
+            return Err(error_at(0, "[random]")((
+                "random",
+                format!("{unsupported}: set stranger = 0 and liar = 0"),
+            )));
         }
         for (nth, expect) in self.expectations.iter().enumerate() {
-            let wrong = at(nth, "[[expect]]");
-            if expect.at_ms.is_some_and(late) {
-                return Err(wrong(("expect.at-ms", too_late())));
+            let table_error = error_at(nth, "[[expect]]");
+            if expect.at_ms.is_some_and(is_too_late) {
+                return Err(table_error(("expect.at-ms", too_late())));
             }
             if expect.at_ms.is_some() && matches!(expect.that, Expect::ConvergedWithin { .. }) {
-                let why = "it is of the end: leave at-ms out".to_owned();
-                return Err(wrong(("expect.that", why)));
+                let why = "converged-within is checked at the end of the run: remove at-ms".to_owned();
+                return Err(table_error(("expect.that", why)));
             }
-            self.can_hold(&expect.that, &names).map_err(|why| wrong(("expect.that", why)))?;
+            self.check_references(&expect.that, &names).map_err(|why| table_error(("expect.that", why)))?;
         }
         self.events.sort_by_key(|event| event.at_ms);
         Ok(self)
     }
 
-    /// Whether an expectation is about something that is there at all.
-    fn can_hold(&self, that: &Expect, hosts: &BTreeSet<String>) -> Result<(), String> {
+    /// Checks that the workload, host or window that an expectation refers to exists.
+    fn check_references(&self, expected: &Expect, hosts: &BTreeSet<String>) -> Result<(), String> {
         let is_deployed = |name: &str| {
             self.events
                 .iter()
                 .any(|event| matches!(&event.action, Action::Deploy(deploy) if deploy.workload == name))
         };
-        match that {
+        match expected {
             Expect::Placed { workload, .. }
             | Expect::Gone { workload }
             | Expect::Running { workload, .. }
             | Expect::Delivered { workload, .. }
                 if !is_deployed(workload) =>
             {
-                Err(format!("nothing deploys {workload:?}"))
+                Err(format!("no event deploys {workload:?}"))
             }
             Expect::Seen { node, .. } | Expect::Holds { node, .. } if !hosts.contains(node) => {
                 Err(format!("there is no host {node:?}"))
             }
             Expect::LandBytes(_) if self.measured.is_none() => {
-                Err("it is of the window that [measured] names, and there is none".into())
+                Err("land-bytes requires a [measured] window".into())
             }
             _ => Ok(()),
         }
     }
 
-    /// Joins hosts that are alike into groups, where their names allow it.
+    /// Merges leading hosts with identical settings and consecutively numbered names into one group.
     pub fn compact(&mut self) {
         let Some(first) = self.hosts.first() else { return };
-        let Some(stem) = first.name.strip_suffix("-0").map(str::to_owned) else { return };
+        let Some(prefix) = first.name.strip_suffix("-0").map(str::to_owned) else { return };
         let alike = |(k, host): (usize, &Hosts)| {
             host.count.is_none()
-                && host.name == format!("{stem}-{k}")
+                && host.name == format!("{prefix}-{k}")
                 && Hosts { name: String::new(), ..host.clone() }
                     == Hosts { name: String::new(), ..first.clone() }
         };
         let count = self.hosts.iter().enumerate().take_while(|host| alike(*host)).count();
         if count > 1 {
-            let group = Hosts { name: stem, count: Some(count as u32), ..first.clone() };
+            let group = Hosts { name: prefix, count: Some(count as u32), ..first.clone() };
             self.hosts.splice(..count, [group]);
         }
     }
 }
 
-/// The line of the n-th table of this heading.
+/// Returns the line number of the `nth` table with this heading.
 fn line_of(text: &str, heading: &str, nth: usize) -> usize {
     let lines = text.lines().enumerate().filter(|(_, line)| line.trim_start().starts_with(heading));
     lines.map(|(number, _)| number + 1).nth(nth).unwrap_or(1)

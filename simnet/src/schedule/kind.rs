@@ -1,11 +1,11 @@
-//! The kinds of fault, by which a swarm counts what it covered.
+//! The kinds of fault, by which a swarm reports its coverage.
 
 use serde::{Deserialize, Serialize};
 
-/// A kind of fault. [`FaultOptions`](super::FaultOptions) says what each is.
+/// A kind of fault. See [`FaultOptions`](super::FaultOptions) for descriptions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-#[allow(missing_docs, reason = "each is described where its knob is")]
+#[allow(missing_docs, reason = "the variants are documented in `FaultOptions`")]
 pub enum Kind {
     Crash,
     LostWrites,
@@ -40,7 +40,7 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// Those that happen at moments of a run.
+    /// Kinds of fault that occur at specific times in a run.
     pub const EVENTS: [Self; 25] = [
         Self::Crash,
         Self::LostWrites,
@@ -68,11 +68,11 @@ impl Kind {
         Self::Stranger,
         Self::Liar,
     ];
-    /// Those that hold for a whole run.
+    /// Kinds of fault that apply to a whole run.
     pub const LASTING: [Self; 5] =
         [Self::Drift, Self::GossipOff, Self::PreviousVersion, Self::OldCertificates, Self::Zones];
 
-    /// Its name, as in files and reports.
+    /// Returns the name used in files and reports.
     pub fn name(self) -> &'static str {
         match self {
             Self::Crash => "crash",

@@ -1,10 +1,9 @@
-//! What a run is made of, as plain data: which hosts there are, how they are linked, and
-//! what happens when.
+//! The description of a run as plain data: its hosts, links and timed events.
 //!
-//! A [`Schedule`] is drawn from a seed ([`Schedule::draw`]), read from a scenario file
-//! ([`Schedule::parse`]), made shorter by [`shrink`](crate::shrink), and printed as a
-//! scenario file again ([`Schedule::to_toml`]). It says everything that happens, but for
-//! the luck of packets, disks and nodes, which comes from the seed of the run.
+//! A [`Schedule`] can be generated from a seed ([`Schedule::draw`]), parsed from a scenario file
+//! ([`Schedule::parse`]), minimised by [`shrink`](crate::shrink), and written as a scenario file
+//! ([`Schedule::to_toml`]). It determines everything except the random behaviour of packets, disks and nodes,
+//! which comes from the run's seed.
 //!
 //! ```
 //! use orbweave_simnet::{FaultOptions, Schedule};
@@ -15,7 +14,6 @@
 
 mod action;
 pub(crate) mod adversaries;
-mod bounds;
 mod data;
 mod draw;
 mod file;
@@ -27,6 +25,7 @@ mod parts;
 mod paths;
 mod repeat;
 mod scenario;
+mod validate;
 
 pub use crate::link::WeatherLine;
 pub use action::{Action, Deploy, PublishLine, RolloutLine, ServiceLine, StoresLine, Timed, TopicsLine};
@@ -45,27 +44,27 @@ pub use scenario::Scenario;
 
 use serde::{Deserialize, Serialize};
 
-/// The longest virtual time of a run, in seconds: a year.
+/// Maximum simulated duration of a run, in seconds (one year).
 pub const TIME_MAX_S: u64 = 365 * 24 * 3_600;
 
 /// A run as plain data; see the [module](self).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub struct Schedule {
-    /// Its name, in reports.
+    /// Name used in reports.
     pub name: String,
-    /// The seed that is taken where none is given.
+    /// Default seed, used unless another is given.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub seed: Option<u64>,
-    /// How long the first phase takes, in seconds, at least until the last event.
+    /// Minimum duration of the fault phase, in seconds. Later events extend it.
     #[serde(default)]
     pub faults_s: u64,
-    /// How long the healed mesh may take at most, in seconds;
-    /// [`CONVERGE_WITHIN`](crate::run::CONVERGE_WITHIN) if nothing is said.
+    /// Time limit for the healed mesh to converge, in seconds. Defaults to
+    /// [`CONVERGE_WITHIN`](crate::run::CONVERGE_WITHIN).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub converge_within_s: Option<u64>,
-    /// How long, once all is well, the mesh stays calm before one more node goes, in
-    /// seconds; nothing of it happens if nothing is said.
+    /// Seconds without faults after convergence, before one more node is killed and restarted. If unset, this
+    /// stability phase is skipped.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub calm_s: Option<u64>,
     /// The links.
@@ -77,41 +76,41 @@ pub struct Schedule {
     /// The hosts.
     #[serde(rename = "hosts")]
     pub hosts: Vec<Hosts>,
-    /// What happens.
+    /// Timed events.
     #[serde(default, rename = "event", skip_serializing_if = "Vec::is_empty")]
     pub events: Vec<Timed>,
-    /// What happens several times; once read, its times stand among the events.
+    /// Recurring events. Parsing expands them into `events`.
     #[serde(default, rename = "repeat", skip_serializing_if = "Vec::is_empty")]
     pub repeats: Vec<Repeat>,
-    /// Hosts that are killed one after the other, and what their deaths are measured by.
+    /// A series of host kills, for which failure detection time is measured.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kills: Option<Kills>,
-    /// Random faults beside the events, drawn from the seed of the run.
+    /// Random faults in addition to `events`, generated from the run's seed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub random: Option<FaultOptions>,
-    /// The part of the run of which speed and traffic are told apart.
+    /// Time window for which speed and traffic are reported separately.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub measured: Option<Window>,
-    /// Whether checkers watch, as they do in every run that does not measure speed. What
-    /// is expected at the end is looked at all the same.
-    #[serde(default = "yes", skip_serializing_if = "is_true")]
+    /// Whether invariant checkers are enabled. Only runs that measure speed disable them. Final expectations
+    /// are checked either way.
+    #[serde(default = "default_true", skip_serializing_if = "is_true")]
     pub watched: bool,
-    /// Whether all is mended after the first phase and must come to rest. If not, the run ends
-    /// there: for fleets so large that a look at all of them takes minutes.
-    #[serde(default = "yes", skip_serializing_if = "is_true")]
+    /// Whether the recovery phase runs, in which faults are removed and the mesh must converge. Disable it
+    /// for meshes so large that a convergence check takes minutes.
+    #[serde(default = "default_true", skip_serializing_if = "is_true")]
     pub healed: bool,
-    /// What must hold, and when.
+    /// Conditions that must hold, and when.
     #[serde(default, rename = "expect", skip_serializing_if = "Vec::is_empty")]
     pub expectations: Vec<Expectation>,
 }
 
 impl Schedule {
-    /// The names of all hosts in order, spare ones among them.
+    /// Returns the names of all hosts in order, including spare ones.
     pub fn host_names(&self) -> Vec<String> {
         self.hosts.iter().flat_map(Hosts::names).collect()
     }
 
-    /// When the first phase ends, in milliseconds.
+    /// Returns the end of the fault phase, in milliseconds.
     pub fn faults_end_ms(&self) -> u64 {
         let events = self.events.iter().map(|event| event.at_ms);
         let kills = self.kills.as_ref().map(Kills::end_ms);
@@ -127,7 +126,7 @@ impl Schedule {
     }
 }
 
-fn yes() -> bool {
+fn default_true() -> bool {
     true
 }
 

@@ -1,132 +1,132 @@
-//! Every knob of what is drawn, in one place.
+//! Parameters for generating random schedules.
 
-use super::bounds::{DELAY_MAX_MS, DRIFT_PPM_MAX, HOSTS_MAX};
+use super::validate::{DELAY_MAX_MS, DRIFT_PPM_MAX, HOSTS_MAX};
 use super::{Kind, TIME_MAX_S};
 use orbweave_model::limit;
 use serde::{Deserialize, Serialize};
 
-/// Workloads of one drawn run.
+/// Maximum number of workloads in a generated run.
 const WORKLOADS_MAX: u64 = 10_000;
-/// Jobs of one drawn run.
+/// Maximum number of jobs in a generated run.
 const JOBS_MAX: u64 = 10_000;
 
-/// What a [`Schedule`](super::Schedule) is drawn from. A weight says how often a kind is
-/// drawn beside the others; 0 means never. A range is from the least to the most.
+/// Parameters for generating a random [`Schedule`](super::Schedule). A weight is the relative frequency of a
+/// fault or command; 0 disables it. Ranges are `(minimum, maximum)`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
 pub struct FaultOptions {
-    /// How long things go wrong, in seconds.
+    /// Duration of the fault phase, in seconds.
     pub faults_s: u64,
-    /// Before the first fault the mesh has so long to come up, in seconds.
+    /// Startup time before the first fault, in seconds.
     pub quiet_s: u64,
-    /// Milliseconds between two faults, on average; the seed draws a mean in this range.
+    /// Range from which each seed picks the mean time between faults, in milliseconds.
     pub every_ms: (u64, u64),
-    /// In how many seeds of a million a kind of fault is on.
+    /// Probability that a seed enables a given kind of fault, in parts per million.
     pub kind_on_ppm: u32,
-    /// How long a fault lasts until it is undone, in milliseconds.
+    /// Range of the time until a fault is repaired, in milliseconds.
     pub lasts_ms: (u64, u64),
 
-    /// A host loses its power and starts again with its disk.
+    /// Weight of crashes: a host loses power and restarts with its disk intact.
     pub crash: u32,
-    /// A host crashes right after its disk became slow, so that writes are lost.
+    /// Weight of lost writes: a host crashes just after its disk becomes slow.
     pub lost_writes: u32,
-    /// A host never comes back; another one with a new key begins in its place.
+    /// Weight of permanent host losses: a host with a new key replaces the lost one.
     pub lost_disk: u32,
-    /// A disk takes long for each transaction.
+    /// Weight of slow disks, on which transactions have high latency.
     pub slow_disk: u32,
-    /// A disk is full for a while: the node goes on, and promises nothing new.
+    /// Weight of temporarily full disks: the node keeps running but makes no new commitments.
     pub full_disk: u32,
-    /// A wall clock is set.
+    /// Weight of wall clock jumps.
     pub clock_jump: u32,
-    /// A host restarts in 1970.
+    /// Weight of restarts with the clock reset to 1970.
     pub epoch: u32,
-    /// A host stands still for a while.
+    /// Weight of temporary process freezes.
     pub freeze: u32,
-    /// A host says goodbye, goes, and comes back later.
+    /// Weight of graceful shutdowns, followed by a later restart.
     pub leave: u32,
-    /// A link goes away and comes back several times.
+    /// Weight of flapping links, which fail and recover several times.
     pub flap: u32,
-    /// Nothing passes from some hosts to some others; the other way works.
+    /// Weight of one-way cuts, which block traffic in one direction between two groups of hosts.
     pub one_way: u32,
-    /// The mesh falls into two parts.
+    /// Weight of partitions of the mesh into two parts.
     pub partition: u32,
-    /// Hosts are cut off one after the other, and let back in another order.
+    /// Weight of swizzles: hosts are disconnected one by one, then reconnected in a different order.
     pub swizzle: u32,
-    /// A site is cut off.
+    /// Weight of partitions that isolate one site.
     pub site_cut: u32,
-    /// A site loses its power, all hosts at once.
+    /// Weight of power failures of a whole site.
     pub site_power: u32,
-    /// All gateways of a zone lose their power at once, where there are zones.
+    /// Weight of simultaneous power failures of all gateways of a zone. Applies only to runs with zones.
     pub gateways_lost: u32,
-    /// Packets are lost, doubled and overtaken everywhere.
+    /// Weight of periods of packet loss, duplication and reordering on all links.
     pub weather: u32,
-    /// Components fail to start on a host.
+    /// Weight of periods in which components fail to start on a host.
     pub refusal: u32,
-    /// What a host runs of a workload ends by itself.
+    /// Weight of failures of the instances on a host.
     pub instance_fails: u32,
-    /// Somebody without a certificate attacks.
+    /// Weight of attacks by unauthenticated peers.
     pub stranger: u32,
-    /// A member with a valid certificate lies.
+    /// Weight of attacks by malicious members with valid certificates.
     pub liar: u32,
 
-    /// Clocks run fast or slow by up to so many millionths, where drift is on.
+    /// Maximum clock drift in either direction if drift is enabled, in parts per million.
     pub drift_ppm: u32,
-    /// Gossip may be off for a whole run.
+    /// Whether gossip may be disabled for a whole run.
     pub gossip_off: bool,
-    /// Some nodes may be of the previous wire version.
+    /// Whether some nodes may use the previous wire version.
     pub previous_version: bool,
-    /// Certificates of some nodes may be in the second half of their lives.
+    /// Whether some certificates may be in the second half of their lifetime.
     pub old_certificates: bool,
-    /// Each site may be a zone of its own, and there are two at least.
+    /// Whether each site may be a separate zone. Such runs have at least two sites.
     pub zones: bool,
-    /// How far a wall clock is set ahead at most, in milliseconds.
+    /// Maximum forward jump of a wall clock, in milliseconds.
     pub jump_ahead_ms: u64,
-    /// How far it is set back at most.
+    /// Maximum backward jump of a wall clock, in milliseconds.
     pub jump_back_ms: u64,
-    /// What a transaction takes at most on a slow disk, in milliseconds.
+    /// Range of a slow disk's maximum transaction latency, in milliseconds.
     pub slow_disk_ms: (u64, u64),
-    /// Packets of a million that are lost in bad weather.
+    /// Range of the packet loss rate during a `weather` fault, in parts per million.
     pub loss_ppm: (u32, u32),
-    /// Datagrams of a million that arrive twice in bad weather.
+    /// Range of the datagram duplication rate during a `weather` fault, in parts per million.
     pub duplicate_ppm: (u32, u32),
-    /// Datagrams of a million that are overtaken in bad weather.
+    /// Range of the datagram reordering rate during a `weather` fault, in parts per million.
     pub reorder_ppm: (u32, u32),
-    /// By how much they are overtaken, in milliseconds.
+    /// Range of the extra delay of reordered datagrams, in milliseconds.
     pub reorder_ms: (u64, u64),
-    /// Of a hundred hosts, at most so many lose their disks.
+    /// Maximum percentage of hosts that lose their disks.
     pub lost_disks_percent: u32,
-    /// Sites among which hosts are spread.
+    /// Range of the number of sites over which hosts are distributed.
     pub sites: (u32, u32),
 
-    /// In how many seeds of a million hosts have room for one or two replicas only.
+    /// Probability that a seed gives each host capacity for only one or two replicas, in parts per million.
     pub tight_ppm: u32,
 
-    /// In how many seeds of a million it stays calm for a while at the end, before one more
-    /// node goes.
+    /// Probability that a seed ends with a stability phase (a fault-free period, then one more node failure),
+    /// in parts per million.
     pub calm_ppm: u32,
 
-    /// Milliseconds between two changes by people, on average.
+    /// Mean time between operator commands, in milliseconds.
     pub change_every_ms: u64,
-    /// Workloads at most.
+    /// Maximum number of workloads.
     pub workloads: u32,
-    /// Replicas of one, at most.
+    /// Maximum number of replicas per workload.
     pub replicas: u32,
-    /// The size of a component in bytes.
+    /// Range of component sizes, in bytes.
     pub component_bytes: (u64, u64),
-    /// How often people change replicas, labels or the release of a workload, or deploy
-    /// a new one or one that was deleted.
+    /// Weight of deploys, which create or restore a workload, or change its replicas, required labels or
+    /// release.
     pub deploy: u32,
-    /// How often they delete one.
+    /// Weight of workload deletions.
     pub delete: u32,
-    /// How often they revoke a node's key; at most twice in a run.
+    /// Weight of node key revocations. A run has at most two.
     pub revoke_node: u32,
-    /// How often they revoke a publisher; at most once in a run.
+    /// Weight of publisher key revocations. A run has at most one.
     pub revoke_publisher: u32,
-    /// How often they take a node out of service, or back into it.
+    /// Weight of commands that cordon, drain or reopen a node.
     pub cordon: u32,
-    /// How often they set the quota of a namespace, or take it away.
+    /// Weight of commands that set or remove a namespace's quota.
     pub quota: u32,
-    /// Jobs that people run at most, in the half of the seeds in which they run any.
+    /// Maximum number of jobs in a run. Half of the seeds run no jobs.
     pub jobs: u32,
 }
 
@@ -191,7 +191,7 @@ impl Default for FaultOptions {
 }
 
 impl FaultOptions {
-    /// Whether these can be drawn from; if not, what is wrong.
+    /// Validates the options. The error names the invalid field.
     pub fn check(&self) -> Result<(), String> {
         let ranges = [
             ("every-ms", (self.every_ms.0, self.every_ms.1)),
@@ -204,10 +204,10 @@ impl FaultOptions {
             ("duplicate-ppm", (u64::from(self.duplicate_ppm.0), u64::from(self.duplicate_ppm.1))),
             ("reorder-ppm", (u64::from(self.reorder_ppm.0), u64::from(self.reorder_ppm.1))),
         ];
-        if let Some((name, (least, most))) = ranges.into_iter().find(|(_, (least, most))| least > most) {
-            return Err(format!("{name}: from {least} to {most} there is nothing"));
+        if let Some((name, (min, max))) = ranges.into_iter().find(|(_, (min, max))| min > max) {
+            return Err(format!("{name}: the range from {min} to {max} is empty"));
         }
-        let parts = [
+        let probabilities = [
             ("kind-on-ppm", self.kind_on_ppm),
             ("tight-ppm", self.tight_ppm),
             ("calm-ppm", self.calm_ppm),
@@ -215,10 +215,10 @@ impl FaultOptions {
             ("duplicate-ppm", self.duplicate_ppm.1),
             ("reorder-ppm", self.reorder_ppm.1),
         ];
-        if let Some((name, ppm)) = parts.into_iter().find(|(_, ppm)| *ppm > 1_000_000) {
-            return Err(format!("{name}: {ppm} of a million"));
+        if let Some((name, ppm)) = probabilities.into_iter().find(|(_, ppm)| *ppm > 1_000_000) {
+            return Err(format!("{name}: {ppm} exceeds the maximum of 1000000"));
         }
-        let most = [
+        let max = [
             ("every-ms", self.every_ms.1, DELAY_MAX_MS),
             ("lasts-ms", self.lasts_ms.1, TIME_MAX_S * 1_000),
             ("slow-disk-ms", self.slow_disk_ms.1, DELAY_MAX_MS),
@@ -234,32 +234,33 @@ impl FaultOptions {
             ("jobs", u64::from(self.jobs), JOBS_MAX),
             ("component-bytes", self.component_bytes.1, limit::COMPONENT_BYTES_MAX),
         ];
-        if let Some((name, value, most)) = most.into_iter().find(|(_, value, most)| value > most) {
-            return Err(format!("{name}: {value}; at most {most}"));
+        if let Some((name, value, max)) = max.into_iter().find(|(_, value, max)| value > max) {
+            return Err(format!("{name}: {value} exceeds the maximum of {max}"));
         }
-        let least = [
+        let min = [
             ("every-ms", self.every_ms.0),
             ("change-every-ms", self.change_every_ms),
             ("faults-s", self.faults_s),
             ("sites", u64::from(self.sites.0)),
         ];
-        if let Some((name, _)) = least.into_iter().find(|(_, least)| *least == 0) {
-            return Err(format!("{name}: 0 is too little"));
+        if let Some((name, _)) = min.into_iter().find(|(_, min)| *min == 0) {
+            return Err(format!("{name}: must be at least 1"));
         }
         if self.faults_s > TIME_MAX_S || self.quiet_s >= self.faults_s {
             return Err(format!(
-                "faults-s: at most {TIME_MAX_S}, and more than quiet-s, after which faults begin"
+                "faults-s: must be at most {TIME_MAX_S} and greater than quiet-s, the time at which faults \
+                 start"
             ));
         }
         Ok(())
     }
 
-    /// How often a kind is drawn beside the others.
+    /// Returns the relative frequency of a kind of fault; 0 means disabled.
     pub fn weight(&self, kind: Kind) -> u32 {
         match kind {
             Kind::Crash => self.crash,
             Kind::LostWrites => self.lost_writes,
-            // Whoever may lose a disk may also lose a part of what is on it, or have it twice.
+            // Partial data loss and cloning share the weight of disk loss.
             Kind::LostDisk | Kind::LostStore | Kind::OldBackup | Kind::Clone => self.lost_disk,
             Kind::SlowDisk => self.slow_disk,
             Kind::FullDisk => self.full_disk,

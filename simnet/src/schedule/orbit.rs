@@ -1,5 +1,5 @@
-//! Satellites and ground stations of a run. Satellites have orbits here; tables of passes are
-//! tested on real nodes alone.
+//! Satellites and ground stations in a scenario. Simulated satellites always have orbits; tables of passes
+//! are tested only on real nodes.
 
 use super::{Hosts, Schedule};
 use crate::world::BEGIN;
@@ -8,48 +8,48 @@ use orbweave_core::link_plan::{LinkPlan, Orbit, Site, WalkerSlot};
 use orbweave_model::Wall;
 use serde::{Deserialize, Serialize};
 
-/// Where a group of hosts is.
+/// The location of a group of hosts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Place {
-    /// On land, at its site.
+    /// On the ground, at the group's site.
     #[default]
     Land,
-    /// On land, with an antenna: the k-th host is the k-th of the stations. Without `spread` all stations of
-    /// a group are at one site.
+    /// A ground station: the k-th host is the k-th entry of the stations file. Without `spread`, all stations
+    /// of a group share one site.
     Station,
-    /// The k-th host is the k-th satellite.
+    /// In orbit: the k-th host is the k-th satellite.
     Orbit,
 }
 
-/// The sky of a run.
+/// The satellites and ground stations of a run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub struct Sky {
-    /// A file of stations: id, name, latitude, longitude, elevation in metres.
+    /// Path of a CSV file of ground stations: id, name, latitude, longitude, elevation in metres.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub stations: String,
-    /// What the file says; whoever reads files fills it.
+    /// The contents of the `stations` file, filled in by [`Schedule::load`].
     #[serde(skip)]
     pub sites: Vec<Site>,
-    /// Stations reach satellites from so many degrees above their horizon on.
-    #[serde(default = "usual_elevation")]
+    /// Minimum elevation above the horizon at which a station can reach a satellite, in degrees.
+    #[serde(default = "default_min_elevation_deg")]
     pub min_elevation_deg: u32,
-    /// Satellites of a Walker shell.
+    /// A Walker shell that defines the satellites.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub shell: Option<Shell>,
-    /// A file of two-line elements, in the place of a shell. They are dated anew: a run
-    /// begins when they are fresh.
+    /// Path of a file of two-line elements, as an alternative to `shell`. Their epoch is reset to the start
+    /// of the run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tle: Option<String>,
-    /// What the file says; whoever reads files fills it.
+    /// The two-line elements from `tle`, filled in by [`Schedule::load`].
     #[serde(skip)]
     pub elements: Vec<(String, String)>,
-    /// Whether satellites are linked to their neighbours.
+    /// Whether satellites have links to their neighbours.
     #[serde(default)]
     pub grid: bool,
-    /// Whether round trips jump at each reallocation.
-    #[serde(default = "super::yes")]
+    /// Whether latency spikes at each reallocation.
+    #[serde(default = "super::default_true")]
     pub spike: bool,
 }
 
@@ -57,23 +57,23 @@ pub struct Sky {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub struct Shell {
-    /// Whether planes are spread over half a turn.
+    /// Whether the planes are spread over 180° (Walker star) rather than 360°.
     #[serde(default)]
     pub star: bool,
-    /// Planes.
+    /// Number of orbital planes.
     pub planes: u32,
-    /// Satellites of each.
+    /// Number of satellites in each plane.
     pub satellites_per_plane: u32,
-    /// Walker's *f*.
+    /// Walker's phasing parameter *f*.
     pub phasing: u32,
-    /// In degrees.
+    /// Inclination, in degrees.
     pub inclination_deg: u32,
-    /// In kilometres.
+    /// Altitude, in kilometres.
     pub altitude_km: u32,
 }
 
 impl Shell {
-    /// The shell, of which the first satellite crosses the equator at this time.
+    /// Returns the constellation in which the first satellite crosses the equator at `epoch`.
     pub fn walker(&self, epoch: Wall) -> Walker {
         self.slot(epoch, 0).shell("shell")
     }
@@ -94,7 +94,7 @@ impl Shell {
 }
 
 impl Sky {
-    /// The contact plan of the k-th host of a place, if there is one.
+    /// Returns the contact plan of the `k`-th station or satellite, if it exists.
     pub fn plan(&self, place: Place, k: u32, epoch: Wall) -> Option<LinkPlan> {
         match place {
             Place::Land => None,
@@ -120,17 +120,17 @@ impl Sky {
         (slot.plane < shell.planes).then_some(Orbit::Walker(slot))
     }
 
-    /// Reads a file of stations.
+    /// Parses a CSV file of ground stations.
     pub fn read_stations(text: &str) -> Result<Vec<Site>, String> {
         let site = |(number, line): (usize, &str)| {
-            let wrong = |why: String| format!("line {}: {why}", number + 1);
+            let with_context = |why: String| format!("line {}: {why}", number + 1);
             let fields: Vec<&str> = line.split(',').collect();
             let [_, _, latitude, longitude, altitude] = fields.as_slice() else {
-                return Err(wrong("write id, name, latitude, longitude, elevation".into()));
+                return Err(with_context("expected id, name, latitude, longitude, elevation".into()));
             };
-            let read = |text: &str, most: f64| match text.trim().parse::<f64>() {
-                Ok(value) if value.abs() <= most => Ok(value),
-                _ => Err(wrong(format!("{text:?} is not from -{most} to {most}"))),
+            let read = |text: &str, max: f64| match text.trim().parse::<f64>() {
+                Ok(value) if value.abs() <= max => Ok(value),
+                _ => Err(with_context(format!("{text:?} is not a number from -{max} to {max}"))),
             };
             Ok(Site {
                 latitude_microdeg: (read(latitude, 90.0)? * 1e6) as i32,
@@ -143,26 +143,28 @@ impl Sky {
     }
 }
 
-fn usual_elevation() -> u32 {
+fn default_min_elevation_deg() -> u32 {
     25
 }
 
 impl Schedule {
-    /// Fills in what the files say that the sky names, once the matrix of round trips is read
-    /// in; `read` gives a file's text. Hosts must be where these files know a place.
+    /// Loads the station and orbit files named in `[sky]`, and checks that every host has a valid site,
+    /// station or orbit. `read` returns a file's contents. The round-trip matrix must already be loaded.
     pub fn load(mut self, read: impl Fn(&str) -> Result<String, String>) -> Result<Self, String> {
         if let Some(matrix) = &self.links.matrix {
             let sites = (self.links.round_trip_us.len() as u64).isqrt();
             let last = |group: &Hosts| u64::from(group.site) + u64::from(group.spread.saturating_sub(1));
             if let Some(group) = self.hosts.iter().find(|group| last(group) >= sites) {
                 let (name, last) = (&group.name, last(group));
-                return Err(format!("hosts {name:?}: site {last}, and {matrix} has {sites}"));
+                return Err(format!(
+                    "hosts {name:?}: site {last} is out of range, since {matrix} has {sites} sites"
+                ));
             }
         }
         let Some(sky) = &mut self.sky else { return Ok(self) };
         if !sky.stations.is_empty() {
-            let of_file = |why| format!("{}, {why}", sky.stations);
-            sky.sites = Sky::read_stations(&read(&sky.stations)?).map_err(of_file)?;
+            let with_file_name = |why| format!("{}, {why}", sky.stations);
+            sky.sites = Sky::read_stations(&read(&sky.stations)?).map_err(with_file_name)?;
         }
         if let Some(file) = &sky.tle {
             sky.elements = read_elements(&read(file)?).map_err(|why| format!("{file}, {why}"))?;
@@ -171,28 +173,34 @@ impl Schedule {
             let last = group.number + group.count.unwrap_or(1).max(1) - 1;
             for number in group.number..=last {
                 let plan = sky.plan(group.place, number, BEGIN);
-                let wrong =
+                let with_context =
                     |why: String| format!("hosts {:?}: {:?} number {number}: {why}", group.name, group.place);
-                plan.ok_or_else(|| wrong("the sky has none".into()))?.chart(&group.name).map_err(wrong)?;
+                plan.ok_or_else(|| with_context("[sky] defines no such station or satellite".into()))?
+                    .chart(&group.name)
+                    .map_err(with_context)?;
             }
         }
         Ok(self)
     }
 }
 
-/// Reads two-line elements, dated anew so that the run begins at their epoch.
+/// Parses two-line elements and resets their epoch to the start of the run.
 fn read_elements(text: &str) -> Result<Vec<(String, String)>, String> {
     let lines: Vec<&str> = text.lines().map(str::trim_end).filter(|line| !line.is_empty()).collect();
     let sets = Elements::parse_all(text).map_err(|e| e.to_string())?;
     let first = lines.iter().filter(|line| line.starts_with("1 "));
     let second = lines.iter().filter(|line| line.starts_with("2 "));
     let pairs: Vec<(String, String)> =
-        first.zip(second).map(|(line1, line2)| (dated(line1), (*line2).to_owned())).collect();
-    if pairs.len() == sets.len() { Ok(pairs) } else { Err("a name that looks like a line".into()) }
+        first.zip(second).map(|(line1, line2)| (with_run_epoch(line1), (*line2).to_owned())).collect();
+    if pairs.len() == sets.len() {
+        Ok(pairs)
+    } else {
+        Err("a satellite name starts with \"1 \" or \"2 \", like an element line".into())
+    }
 }
 
-/// The first line of a set with the epoch of the run's beginning: 2027, day 15.33333333.
-fn dated(line: &str) -> String {
+/// Returns line 1 of an element set with its epoch replaced by the start of the run: 2027, day 15.33333333.
+fn with_run_epoch(line: &str) -> String {
     let (head, tail) = (line.get(..18).unwrap_or_default(), line.get(32..68).unwrap_or_default());
     let line = format!("{head}27015.33333333{tail}");
     let digit = |c: char| c.to_digit(10).unwrap_or(u32::from(c == '-'));
@@ -212,16 +220,17 @@ ISS (ZARYA)
 ";
 
     #[test]
-    fn elements_are_dated_anew_for_the_beginning_of_the_run() {
-        let text: String = SET.lines().map(|line| format!("{}\n", checked(line))).collect();
+    fn element_epoch_is_reset_to_the_start_of_the_run() {
+        let text: String = SET.lines().map(|line| format!("{}\n", with_checksum(line))).collect();
         let sets = read_elements(&text).expect("one set");
         let (line1, line2) = &sets[0];
-        let fresh = Elements::parse_all(&format!("{line1}\n{line2}\n")).expect("the same set, dated anew");
+        let fresh =
+            Elements::parse_all(&format!("{line1}\n{line2}\n")).expect("the set is valid with the new epoch");
         assert!(fresh[0].epoch().0.abs_diff(BEGIN.0) < 1_000, "{:?}", fresh[0].epoch());
     }
 
-    /// With the checksum that its digits have.
-    fn checked(line: &str) -> String {
+    /// Returns the line with a recomputed checksum.
+    fn with_checksum(line: &str) -> String {
         match line.get(..68).filter(|_| line.starts_with(['1', '2'])) {
             Some(body) => {
                 let digit = |c: char| c.to_digit(10).unwrap_or(u32::from(c == '-'));
@@ -232,11 +241,11 @@ ISS (ZARYA)
     }
 
     #[test]
-    fn a_station_that_is_nowhere_is_named_by_its_line() {
+    fn invalid_station_coordinates_report_the_line() {
         let two = Sky::read_stations("0,Tokyo,35.6895,139.69171,0\n1,Delhi,28.66667,77.21667,10\n");
         assert_eq!(two.expect("two stations")[1].longitude_microdeg, 77_216_670);
-        let wrong =
-            Sky::read_stations("0,Tokyo,35.6,139.6,0\n1,Nowhere,98.6,77.2,0\n").expect_err("no place");
-        assert!(wrong.contains("line 2") && wrong.contains("98.6"), "{wrong}");
+        let with_context = Sky::read_stations("0,Tokyo,35.6,139.6,0\n1,Nowhere,98.6,77.2,0\n")
+            .expect_err("the latitude is invalid");
+        assert!(with_context.contains("line 2") && with_context.contains("98.6"), "{with_context}");
     }
 }

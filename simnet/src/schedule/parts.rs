@@ -1,80 +1,79 @@
-//! The parts of a schedule beside its events: hosts, links, kills, expectations.
+//! The parts of a schedule other than events: hosts, links, kills and expectations.
 
 use super::Place;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// One host, or a number of them that are alike.
+/// A single host, or a group of hosts with the same settings.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub struct Hosts {
-    /// The name of the one host; of several, what their names begin with: `node` gives
-    /// `node-0`, `node-1` and so on.
+    /// Name of a single host, or the name prefix of a group: `node` gives `node-0`, `node-1` and so on.
     pub name: String,
-    /// How many; without this it is one host, called by the name alone.
+    /// Number of hosts. If unset, there is one host, whose name has no suffix.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub count: Option<u32>,
-    /// Their zone.
+    /// The hosts' zone.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub zone: String,
-    /// Over how many zones they are spread in turn: `zone-0`, `zone-1` and so on.
+    /// Number of zones over which the hosts are distributed round-robin: `zone-0`, `zone-1` and so on.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub zones: u32,
-    /// Their island: a mesh side by side with others, which know nothing of one another.
+    /// The hosts' island. Islands are independent meshes within one run.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub island: u32,
-    /// Over how many islands they are spread in turn, from `island` on.
+    /// Number of islands over which the hosts are distributed round-robin, starting at `island`.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub islands: u32,
-    /// Where they stand; links between two sites may be longer. Also their row in a
-    /// matrix of round trips. `spread` gives each host of a group a site of its own.
+    /// The hosts' site, which is also their row in a round-trip matrix. Links between sites may be slower.
+    /// Use `spread` to give each host its own site.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub site: u32,
-    /// Over how many sites they are spread, from `site` on.
+    /// Number of sites over which the hosts are distributed, starting at `site`.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub spread: u32,
-    /// Whether they are stations or satellites.
+    /// Whether the hosts are ordinary ground hosts, ground stations or satellites.
     #[serde(default, skip_serializing_if = "is_land")]
     pub place: Place,
-    /// The number of the first among stations or satellites.
+    /// Index of the group's first host in the list of stations or satellites.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub number: u32,
-    /// Their labels.
+    /// The hosts' labels.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub labels: BTreeMap<String, String>,
-    /// Their processors, in thousandths; 8,000 if nothing is said.
+    /// CPU capacity per host, in thousandths of a core. Defaults to 8,000.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cpu_milli: Option<u32>,
-    /// The power that each has on average, in thousandths of a watt; no limit if nothing is said.
+    /// Average power budget per host, in milliwatts. Unlimited by default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub power_milliwatt: Option<u32>,
-    /// Instances that each may run; 64 if nothing is said.
+    /// Maximum number of instances per host. Defaults to 64.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub instances: Option<u32>,
-    /// How far their wall clocks are off, in milliseconds.
+    /// Offset of the hosts' wall clocks, in milliseconds.
     #[serde(default, skip_serializing_if = "is_zero_signed")]
     pub skew_ms: i64,
-    /// How much faster their clocks run, in millionths.
+    /// Drift of the hosts' clocks, in parts per million. Positive values run fast.
     #[serde(default, skip_serializing_if = "is_zero_ppm")]
     pub drift_ppm: i32,
-    /// Whether they are of the previous wire version.
+    /// Whether the hosts use the previous wire version.
     #[serde(default, skip_serializing_if = "is_false")]
     pub previous_version: bool,
-    /// How many hours ago their certificates of 90 days were issued; 24 if nothing is said.
+    /// Age of the hosts' 90-day certificates, in hours. Defaults to 24.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub certified_hours_ago: Option<u32>,
-    /// Whether they are off until something starts them.
+    /// Whether the hosts stay off until an event starts them.
     #[serde(default, skip_serializing_if = "is_false")]
     pub spare: bool,
 }
 
 impl Hosts {
-    /// One host of this name.
+    /// Creates a single host with this name.
     pub fn one(name: impl Into<String>) -> Self {
         Self { name: name.into(), ..Self::default() }
     }
 
-    /// The names of its hosts.
+    /// Returns the names of the hosts in this group.
     pub fn names(&self) -> Vec<String> {
         match self.count {
             None => vec![self.name.clone()],
@@ -82,32 +81,32 @@ impl Hosts {
         }
     }
 
-    /// The zone of its k-th host; empty if nothing is said.
+    /// Returns the zone of the `k`-th host, or an empty string if none is set.
     pub fn zone_of(&self, k: u32) -> String {
         k.checked_rem(self.zones).map_or_else(|| self.zone.clone(), |zone| format!("zone-{zone}"))
     }
 
-    /// The island of its k-th host.
+    /// Returns the island of the `k`-th host.
     pub fn island_of(&self, k: u32) -> u32 {
         self.island + k.checked_rem(self.islands).unwrap_or(0)
     }
 
-    /// The site of its k-th host.
+    /// Returns the site of the `k`-th host.
     pub fn site_of(&self, k: u32) -> u32 {
         self.site + k.checked_rem(self.spread).unwrap_or(0)
     }
 }
 
-/// What a link is made of.
+/// The class of a link.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Medium {
-    /// One site's network.
+    /// A local network.
     #[default]
     Lan,
     /// The internet.
     Wan,
-    /// Radio.
+    /// A satellite radio link.
     Orbit,
 }
 
@@ -119,22 +118,22 @@ pub struct Net {
     pub inside: Medium,
     /// Links between sites.
     pub between: Medium,
-    /// What a bit takes from one site to another, in milliseconds, where no matrix says it.
+    /// One-way delay between sites, in milliseconds. Ignored if `matrix` is set.
     pub between_ms: u64,
-    /// A file of measured round trips between sites, in milliseconds; see
-    /// [`Net::read_matrix`]. Its path is relative to the scenario's.
+    /// Path of a file of measured round-trip times between sites, relative to the scenario file; see
+    /// [`Net::read_matrix`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub matrix: Option<String>,
-    /// The least and the most that a round trip of the file counts as, in milliseconds.
+    /// Range to which the matrix's round-trip times are clamped, in milliseconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub round_trip_limits_ms: Option<(u32, u32)>,
-    /// What the file says, in microseconds, row by row; whoever reads files fills it.
+    /// The round-trip matrix in microseconds, row by row. Filled in by [`Net::read_matrix`].
     #[serde(skip)]
     pub round_trip_us: Vec<u32>,
-    /// Packets of a million that are lost between sites, each by itself.
+    /// Rate of independent packet loss between sites, in parts per million.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub loss_ppm: Option<u32>,
-    /// Whether gossip pushes records.
+    /// Whether records are broadcast by gossip.
     pub gossip: bool,
 }
 
@@ -159,186 +158,187 @@ impl Net {
     }
 }
 
-/// Hosts that die one after the other.
+/// A series of host kills at regular intervals.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub struct Kills {
-    /// How many deaths.
+    /// Number of kills.
     pub count: u32,
-    /// The first, in milliseconds.
+    /// Time of the first kill, in milliseconds.
     pub from_ms: u64,
-    /// Between two.
+    /// Interval between kills, in milliseconds.
     pub every_ms: u64,
-    /// After its death a host starts again.
+    /// Delay before a killed host restarts, in milliseconds.
     pub back_after_ms: u64,
 }
 
 impl Kills {
-    /// When the last one is back.
+    /// Returns a time by which the last killed host has restarted, in milliseconds.
     pub fn end_ms(&self) -> u64 {
         let all = self.every_ms.saturating_mul(u64::from(self.count));
         self.from_ms.saturating_add(all).saturating_add(self.back_after_ms)
     }
 }
 
-/// The part of a run of which speed and traffic are told apart.
+/// A time window for which speed and traffic are reported separately.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub struct Window {
-    /// Where it begins, in milliseconds.
+    /// Start of the window, in milliseconds.
     pub from_ms: u64,
-    /// Where it ends.
+    /// End of the window, in milliseconds.
     pub to_ms: u64,
 }
 
-/// What must hold.
+/// A condition and the time at which it must hold.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub struct Expectation {
-    /// When, in milliseconds, before what happens at that moment; without this, at the end, after all was healed.
+    /// Time of the check in milliseconds; it precedes any events at that time. If unset, the check runs at
+    /// the end, after the recovery phase.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub at_ms: Option<u64>,
-    /// What.
+    /// The condition.
     pub that: Expect,
 }
 
-/// What may be expected.
+/// A condition that a scenario can require.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case", rename_all_fields = "kebab-case")]
 pub enum Expect {
-    /// Every slot of a workload has one holder, which runs, and all nodes agree on it.
+    /// Every slot of a workload runs on exactly one holder, and all nodes agree on the holders.
     Placed {
         /// The workload.
         workload: String,
-        /// How many slots.
+        /// Expected number of slots.
         replicas: u32,
     },
-    /// Nothing of a workload runs, and nobody claims it.
+    /// A workload has no running instances and no claims.
     Gone {
         /// The workload.
         workload: String,
     },
-    /// So many instances of a workload run, on hosts that are up, whoever knows of it.
+    /// The number of a workload's instances on running hosts is within a range, regardless of the nodes'
+    /// views.
     Running {
         /// The workload.
         workload: String,
-        /// At least.
+        /// Minimum number of instances.
         least: u32,
-        /// At most.
+        /// Maximum number of instances.
         most: u32,
     },
-    /// Every node that is up sees exactly the nodes that are up.
+    /// Every running node sees exactly the running nodes as members.
     MembersAgree,
-    /// Every node that is up holds the same records.
+    /// All running nodes hold the same records.
     Converged,
-    /// After healing, all was well within this.
+    /// The mesh converged within a time limit after healing.
     ConvergedWithin {
-        /// Milliseconds.
+        /// The time limit, in milliseconds.
         ms: u64,
     },
-    /// What ran on a host that died ran elsewhere within this.
+    /// The slots of failed hosts ran again within these time limits.
     Recovered {
-        /// In the median, milliseconds.
+        /// Limit for the median, in milliseconds.
         p50_ms: u64,
-        /// In 99 of 100 cases.
+        /// Limit for the 99th percentile, in milliseconds.
         p99_ms: u64,
     },
-    /// A death was known to the node that places first in the place of the dead.
+    /// The first placer of a killed host's slots detected the failure within these time limits.
     FirstPlacerKnew {
-        /// In the median, milliseconds.
+        /// Limit for the median, in milliseconds.
         p50_ms: u64,
-        /// In 99 of 100 cases.
+        /// Limit for the 99th percentile, in milliseconds.
         p99_ms: u64,
     },
-    /// A death was known to 99 of 100 nodes within this.
+    /// 99 % of the nodes detected a killed host's failure within these time limits.
     NearlyAllKnew {
-        /// In the median, milliseconds.
+        /// Limit for the median, in milliseconds.
         p50_ms: u64,
-        /// In 99 of 100 cases.
+        /// Limit for the 99th percentile, in milliseconds.
         p99_ms: u64,
     },
-    /// After each partition that ended with `join`, all nodes held the same records.
+    /// After each partition that was healed by `join`, all nodes converged on the same records.
     Reunited {
-        /// Within this, in milliseconds.
+        /// Time limit for convergence, in milliseconds.
         ms: u64,
-        /// No reconciliation across took more.
+        /// Maximum number of round trips per reconciliation between the two sides.
         round_trips: u32,
-        /// None took so many percent more bytes than what differed has.
+        /// Maximum percentage by which a reconciliation's traffic may exceed the size of the differing
+        /// records.
         overhead_percent: u64,
     },
-    /// Executors were told to start so much since then.
+    /// At most `most` instances were started since a given time.
     StartedSince {
-        /// Milliseconds of the run.
+        /// Start of the period, in milliseconds since the start of the run.
         ms: u64,
-        /// At most.
+        /// Maximum number of instance starts.
         most: usize,
     },
-    /// So many slots of some workloads had run, within this after the first of these was
-    /// handed in.
+    /// A number of slots started within a time limit after the first matching workload was submitted.
     FilledWithin {
-        /// How the names of the workloads begin.
+        /// Name prefix of the workloads.
         workloads: String,
-        /// Slots.
+        /// Minimum number of started slots.
         replicas: u32,
-        /// Milliseconds.
+        /// The time limit, in milliseconds.
         ms: u64,
     },
-    /// So many instances run on one host.
+    /// The number of instances running on one host is within a range.
     Holds {
-        /// Which.
+        /// The host.
         node: String,
-        /// At least.
+        /// Minimum number of instances.
         least: usize,
-        /// At most.
+        /// Maximum number of instances.
         most: usize,
     },
-    /// Instances of a workload took messages.
+    /// A workload's instances received enough messages within these latency limits.
     Delivered {
         /// The workload.
         workload: String,
-        /// So many different ones, at least.
+        /// Minimum number of distinct messages.
         least: usize,
-        /// After they were published, in the median: milliseconds.
+        /// Limit for the median time from publication to delivery, in milliseconds.
         p50_ms: u64,
-        /// In 99 of 100 cases.
+        /// Limit for the 99th percentile, in milliseconds.
         p99_ms: u64,
     },
-    /// Nobody who was up was declared dead.
+    /// No running node was declared down.
     NoFalseDeath,
-    /// Every node on land that is up sees a satellite so.
+    /// Every running ground node sees a satellite in the given state.
     Seen {
-        /// Which.
+        /// The satellite.
         node: String,
-        /// As what.
+        /// The expected state.
         state: Sight,
     },
-    /// In the window that is measured, a node on land sent at most so many bytes a second,
-    /// on average.
+    /// During the measured window, ground nodes sent on average at most this many bytes per second each.
     LandBytes(u64),
-    /// Bytes over links of satellites stayed within these, so far.
+    /// Traffic on satellite links has so far stayed within these limits.
     OrbitBytes {
-        /// A satellite and second, in the average.
+        /// Maximum average bytes per satellite per second.
         averaged: u64,
-        /// A second in which a satellite has a link.
+        /// Maximum bytes per second in which a satellite is in contact.
         in_contact: u64,
     },
 }
 
-/// How a node sees another.
+/// The expected state of a member, as seen by another node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Sight {
-    /// It hears of it.
+    /// The member is alive.
     Alive,
-    /// It is out of reach, as was known ahead.
+    /// The member is between contacts, as planned.
     Dark,
-    /// One of these two.
+    /// The member is `Alive` or `Dark`.
     Well,
-    /// It should have come into reach.
+    /// The member missed a planned contact.
     Overdue,
-    /// It is held for dead.
+    /// The member has been declared down.
     Dead,
-    /// One of these two.
+    /// The member is `Overdue` or `Dead`.
     Missed,
 }
 

@@ -4,14 +4,15 @@ use super::{Action, Schedule, TIME_MAX_S};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// Hosts of a scenario with paths. The link graph is checked in cubic time.
+/// Maximum number of hosts in a scenario with paths. Checking the link graph takes cubic time.
 const HOSTS_MAX: usize = 200;
 
-/// NAT, firewalls and relays. They stay after healing, unless they keep hosts from linking.
+/// NAT, firewall and relay settings. They remain in the recovery phase, unless they leave hosts without any
+/// path.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
 pub struct PathsPlan {
-    /// Runs the same network without probes or relays, to show what they prevent.
+    /// Disables probes and relays, to demonstrate the failures that they prevent.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub disabled: bool,
     /// Hosts behind a NAT that uses another port for each destination: they can only dial out.
@@ -23,7 +24,7 @@ pub struct PathsPlan {
     /// Hosts that forward probes but no data.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub no_relay: Vec<String>,
-    /// Within each list a host reaches only its two neighbours.
+    /// Chains of hosts, in which each host reaches only its two neighbours.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub chains: Vec<Vec<String>>,
     /// Pairs of groups: no host of one reaches a host of the other.
@@ -49,17 +50,17 @@ pub struct PathEvent {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case", rename_all_fields = "kebab-case")]
 pub enum PathAction {
-    /// A host gets another IP address. Behind NAT the router does, and the host is not notified.
+    /// Changes a host's IP address. Behind NAT, the router's address changes and the host is not notified.
     ChangeAddress(String),
-    /// The host that relays the most links crashes, if there is one.
+    /// Crashes the host that relays the most links, if any.
     CrashRelay {
-        /// It restarts after this many milliseconds.
+        /// Delay before the host restarts, in milliseconds.
         back_after_ms: u64,
     },
 }
 
 impl PathsPlan {
-    /// When the last event is over, in milliseconds.
+    /// Returns the time at which the last event ends, in milliseconds.
     pub(crate) fn end_ms(&self) -> u64 {
         let end = |event: &PathEvent| match event.action {
             PathAction::ChangeAddress(_) => event.at_ms,
@@ -68,7 +69,7 @@ impl PathsPlan {
         self.events.iter().map(end).max().unwrap_or(0)
     }
 
-    /// Forgets the hosts that a shrunk schedule no longer has.
+    /// Removes references to hosts that are missing from a shrunk schedule.
     pub fn retain_hosts_of(&mut self, schedule: &Schedule) {
         let names = schedule.host_names();
         let sides = self.apart.iter_mut().flat_map(|(one, other)| [one, other]);
@@ -90,7 +91,7 @@ impl PathsPlan {
         lists.into_iter().chain(&self.chains).chain(sides).flatten().chain(moved)
     }
 
-    /// Checks that the plan fits a schedule.
+    /// Validates the plan against a schedule.
     pub fn check(&self, schedule: &Schedule) -> Result<(), String> {
         let names: BTreeSet<String> = schedule.host_names().into_iter().collect();
         if names.len() > HOSTS_MAX {
@@ -103,7 +104,7 @@ impl PathsPlan {
             return Err(format!("{both:?} is in both cone-nat and symmetric-nat; remove one"));
         }
         if self.end_ms() > TIME_MAX_S * 1_000 {
-            return Err(format!("an event ends later than {TIME_MAX_S} s"));
+            return Err(format!("an event ends after the time limit of {TIME_MAX_S} s"));
         }
         let hosts = || schedule.hosts.iter();
         let unsupported = [

@@ -1,17 +1,17 @@
-//! A whole scenario file. [`Schedule`] is a released type that cannot gain a field, so [`Scenario`] holds the
-//! newer tables beside it.
+//! Complete scenario files. [`Schedule`] is a released type that cannot gain fields, so [`Scenario`] holds
+//! the additional tables.
 
 use super::{DataPlan, PathsPlan, ScenarioError, Schedule};
 use serde::{Deserialize, Serialize};
 
-/// A whole scenario file.
+/// A complete scenario file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Scenario {
     /// Everything but `[paths]` and `[data]`.
     pub schedule: Schedule,
-    /// Without it, hosts are linked directly and run no path selection.
+    /// The `[paths]` table. Without it, hosts are linked directly and run no path selection.
     pub paths: Option<PathsPlan>,
-    /// Without it, only replicas use stores, and there are no objects.
+    /// The `[data]` table. Without it, only replicas use stores, and there are no objects.
     pub data: Option<DataPlan>,
 }
 
@@ -30,7 +30,7 @@ impl From<Schedule> for Scenario {
 }
 
 impl Scenario {
-    /// Reads a scenario file. An error names the line and the field.
+    /// Parses and validates a scenario file. Errors name the line and the field.
     pub fn parse(text: &str) -> Result<Self, ScenarioError> {
         let (tables, rest) = split_tables(text);
         let schedule = Schedule::parse(&rest)?;
@@ -45,7 +45,7 @@ impl Scenario {
         Ok(Self { schedule, paths, data })
     }
 
-    /// The scenario file.
+    /// Formats the scenario as TOML.
     pub fn to_toml(&self) -> String {
         let schedule = self.schedule.to_toml();
         if self.paths.is_none() && self.data.is_none() {
@@ -56,7 +56,7 @@ impl Scenario {
     }
 }
 
-/// The top-level table of a line that is a header.
+/// Returns the name of the top-level table if `line` is a table header.
 fn table_of(line: &str) -> Option<&str> {
     let name = line.trim_start().strip_prefix('[')?.trim_start_matches(['[', ' ']);
     // Lines of a nested array start with a bracket too, but never continue with a letter.

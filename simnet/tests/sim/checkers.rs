@@ -1,6 +1,6 @@
-//! Checkers see what they are for.
+//! Tests that the checkers detect the violations that they are meant to detect.
 
-use crate::{running, secs};
+use crate::{cluster_with_app, secs};
 use orbweave_core::Input;
 use orbweave_simnet::adversary::{Liar, Lie};
 use orbweave_simnet::dice::Dice;
@@ -9,7 +9,7 @@ use orbweave_simnet::{Cluster, Faults, HostOptions, check};
 #[test]
 fn the_same_seed_gives_the_same_trace_with_adversaries_too() {
     let trace = |seed| {
-        let mut cluster = running(6, 3, seed, Faults::rough());
+        let mut cluster = cluster_with_app(6, 3, seed, Faults::rough());
         cluster.admit_adversary(Box::new(Liar::new(Dice::new(seed), 2, Lie::FalsifiesFrames)));
         cluster.run(secs(60));
         (cluster.trace(), cluster.violations().len())
@@ -19,22 +19,22 @@ fn the_same_seed_gives_the_same_trace_with_adversaries_too() {
 }
 
 #[test]
-fn a_mesh_with_a_vacant_slot_that_somebody_would_admit_is_not_whole() {
-    let mut cluster = running(3, 2, 1, Faults::default());
+fn mesh_with_a_placeable_vacant_slot_is_not_converged() {
+    let mut cluster = cluster_with_app(3, 2, 1, Faults::default());
     cluster.expect(secs(60), check::whole);
-    let holder = cluster.up().find(|(_, h)| !h.instances.is_empty()).expect("someone runs it").0;
+    let holder = cluster.up().find(|(_, h)| !h.instances.is_empty()).expect("a node runs the workload").0;
     cluster.kill(holder);
     assert!(check::whole(&cluster).is_err());
     cluster.expect(secs(60), check::whole);
 }
 
 #[test]
-fn a_mesh_in_which_nobody_has_the_labels_is_whole_without_a_holder() {
-    let mut cluster = running(3, 1, 1, Faults::default());
+fn mesh_is_converged_if_no_node_matches_a_vacant_slot() {
+    let mut cluster = cluster_with_app(3, 1, 1, Faults::default());
     let mut spec = cluster.spec("elsewhere", 2);
     spec.requires = "zone=nowhere".parse().expect("a selector");
     cluster.submit(0, "elsewhere", &spec);
-    // Of two words in one millisecond nodes keep one.
+    // Nodes keep only one of two records from the same millisecond.
     cluster.run(secs(1));
     cluster.expect(secs(60), check::whole);
     spec.requires = Default::default();
@@ -49,16 +49,17 @@ fn a_mesh_in_which_nobody_has_the_labels_is_whole_without_a_holder() {
 }
 
 #[test]
-fn a_record_on_a_disk_that_its_author_never_made_is_seen() {
-    let mut cluster = running(3, 1, 1, Faults::default());
+fn forged_record_on_disk_is_detected() {
+    let mut cluster = cluster_with_app(3, 1, 1, Faults::default());
     let genuine: Vec<u8> = {
-        let of_one = |b: &&[u8]| cluster.read(b).is_some_and(|r| r.id().author == cluster.hosts[1].id.into());
-        cluster.hosts[1].disk.records().find(of_one).expect("its node record").to_vec()
+        let is_by_host_1 =
+            |b: &&[u8]| cluster.read(b).is_some_and(|r| r.id().author == cluster.hosts[1].id.into());
+        cluster.hosts[1].disk.records().find(is_by_host_1).expect("host 1 has its own node record").to_vec()
     };
     let record = cluster.read(&genuine).expect("a record");
     let hlc = orbweave_model::Hlc { wall: cluster.wall() + secs(1), count: 0 };
     let id = record.id().clone();
-    // Signed with the author's own key, as a thief would.
+    // Signed with the author's key, as if the key had been stolen.
     let key = cluster.hosts[1].key.clone();
     let mesh = cluster.world.mesh;
     let stolen =
@@ -69,7 +70,7 @@ fn a_record_on_a_disk_that_its_author_never_made_is_seen() {
 }
 
 #[test]
-fn a_workload_that_outgrows_its_host_is_admitted_nowhere() {
+fn replicas_beyond_the_hosts_capacity_are_not_placed() {
     let mut hosts = vec![HostOptions::default(); 4];
     for host in &mut hosts {
         host.capacity.cpu_milli = 250;
@@ -83,6 +84,6 @@ fn a_workload_that_outgrows_its_host_is_admitted_nowhere() {
     cluster.run(secs(120));
     cluster.expect(secs(60), check::whole);
     let running: usize = cluster.hosts.iter().map(|host| host.instances.len()).sum();
-    assert_eq!(running, 8, "two fit on each");
+    assert_eq!(running, 8, "each host has capacity for two replicas");
     assert!(cluster.violations().is_empty(), "{:#?}", cluster.violations());
 }

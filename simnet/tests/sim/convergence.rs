@@ -1,11 +1,11 @@
-//! Records and views become equal, whatever happens to messages.
+//! Tests that records and views converge despite network faults.
 
-use crate::{running, secs, unbroken};
+use crate::{assert_no_violations, cluster_with_app, secs};
 use orbweave_simnet::{Cluster, Faults, HostOptions, check};
 use std::time::Duration;
 
 #[test]
-fn nodes_converge_although_messages_are_lost_doubled_and_reordered() {
+fn nodes_converge_despite_loss_duplication_and_reordering() {
     for seed in 0..12 {
         let gossip = seed % 2 == 0;
         let faults = if gossip { Faults::rough() } else { Faults::rough().without_gossip() };
@@ -21,15 +21,15 @@ fn nodes_converge_although_messages_are_lost_doubled_and_reordered() {
             check::placed(c, "two", 3)?;
             check::healthy(c, "three", 5)
         });
-        unbroken(&cluster);
+        assert_no_violations(&cluster);
     }
 }
 
 #[test]
-fn without_gossip_rumours_let_five_nodes_converge_within_5_seconds_and_fail_over_within_8() {
+fn without_gossip_five_nodes_converge_within_5_seconds_and_fail_over_within_8() {
     let mut slowest = [Duration::ZERO; 2];
     for seed in 0..10 {
-        let mut cluster = running(5, 3, seed, Faults::default().without_gossip());
+        let mut cluster = cluster_with_app(5, 3, seed, Faults::default().without_gossip());
         let spec = cluster.spec("late", 2);
         cluster.submit(1, "late", &spec);
         let took = cluster.expect(secs(5), |c| {
@@ -37,10 +37,10 @@ fn without_gossip_rumours_let_five_nodes_converge_within_5_seconds_and_fail_over
             check::healthy(c, "app", 3)
         });
         slowest[0] = slowest[0].max(took);
-        let victim = cluster.up().find(|(_, h)| !h.instances.is_empty()).expect("someone runs it").0;
+        let victim = cluster.up().find(|(_, h)| !h.instances.is_empty()).expect("a node runs the workload").0;
         cluster.kill(victim);
         slowest[1] = slowest[1].max(cluster.expect(secs(8), |c| check::placed(c, "app", 3)));
-        unbroken(&cluster);
+        assert_no_violations(&cluster);
     }
     println!("without gossip: converged after {:?}, failed over after {:?}", slowest[0], slowest[1]);
 }
@@ -48,7 +48,7 @@ fn without_gossip_rumours_let_five_nodes_converge_within_5_seconds_and_fail_over
 #[test]
 fn the_same_seed_gives_the_same_outputs_byte_for_byte() {
     let trace = |seed| {
-        let mut cluster = running(5, 3, seed, Faults::rough());
+        let mut cluster = cluster_with_app(5, 3, seed, Faults::rough());
         cluster.freeze(2);
         cluster.run(secs(5));
         cluster.thaw(2);
@@ -66,33 +66,33 @@ fn the_same_seed_gives_the_same_outputs_byte_for_byte() {
 }
 
 #[test]
-fn a_deleted_workload_stays_deleted_for_a_node_that_slept_through_it() {
+fn deleted_workload_is_not_revived_by_a_node_that_missed_the_deletion() {
     for seed in 0..6 {
-        let mut cluster = running(5, 5, seed, Faults::rough());
-        let asleep = (seed as usize + 2) % 5;
+        let mut cluster = cluster_with_app(5, 5, seed, Faults::rough());
+        let absent = (seed as usize + 2) % 5;
         if seed % 2 == 0 {
-            cluster.freeze(asleep)
+            cluster.freeze(absent)
         } else {
-            cluster.kill(asleep)
+            cluster.kill(absent)
         }
         cluster.run(secs(20));
-        cluster.submit((asleep + 1) % 5, "app", &orbweave_core::WorkloadSpec::deletion(2));
+        cluster.submit((absent + 1) % 5, "app", &orbweave_core::WorkloadSpec::deletion(2));
         cluster.expect(secs(90), |c| check::gone(c, "app"));
         cluster.run(secs(60 + 600 * (seed % 3)));
         if seed % 2 == 0 {
-            cluster.thaw(asleep)
+            cluster.thaw(absent)
         } else {
-            cluster.start(asleep)
+            cluster.start(absent)
         }
         cluster.expect(secs(90), |c| check::gone(c, "app").and_then(|()| check::converged(c)));
         cluster.run(secs(60));
         assert_eq!(check::gone(&cluster, "app"), Ok(()));
-        unbroken(&cluster);
+        assert_no_violations(&cluster);
     }
 }
 
 #[test]
-fn a_record_from_the_future_waits_until_its_time_has_come() {
+fn future_dated_record_is_deferred_until_its_timestamp() {
     let mut cluster = Cluster::of(3, 1, Faults::default());
     cluster.expect(secs(30), check::members_agree);
     let at = cluster.wall() + secs(100);
@@ -106,12 +106,13 @@ fn a_record_from_the_future_waits_until_its_time_has_come() {
     cluster.run(secs(60));
     let known = |c: &Cluster, i: usize| c.hosts[i].up().is_some_and(|n| !n.workloads().is_empty());
     assert!(!(0..3).any(|i| known(&cluster, i)));
-    let took = cluster.until(secs(60), |c| (0..3).all(|i| known(c, i))).expect("it is taken in");
+    let took =
+        cluster.until(secs(60), |c| (0..3).all(|i| known(c, i))).expect("the record is eventually accepted");
     assert!(took >= secs(8), "{took:?}");
 }
 
 #[test]
-fn a_node_whose_clock_says_1970_works() {
+fn node_works_with_its_clock_at_1970() {
     for (count, broken) in [(5, 1), (5, 0), (2, 1), (2, 0), (3, 2)] {
         let mut hosts = vec![HostOptions::default(); count];
         hosts[broken].clock.skew_ms = -1_800_000_000_000;
@@ -122,7 +123,7 @@ fn a_node_whose_clock_says_1970_works() {
         cluster.expect(secs(90), |c| check::healthy(c, "app", count as u32));
         cluster.restart(broken, secs(3));
         cluster.expect(secs(90), |c| check::healthy(c, "app", count as u32));
-        // Somebody sets the clock, and sets it back: years must not be added twice.
+        // Correct the clock and break it again: the offset must not be applied twice.
         for skew in [0, -1_800_000_000_000, 0] {
             cluster.hosts[broken].options.clock.skew_ms = skew;
             cluster.run(secs(40));
@@ -131,9 +132,9 @@ fn a_node_whose_clock_says_1970_works() {
         cluster.restart(broken, secs(3));
         cluster.expect(secs(90), |c| check::healthy(c, "app", count as u32));
         cluster.hosts[broken].options.clock.skew_ms = -1_800_000_000_000;
-        // Node records live a quarter of an hour: its own must not look old.
+        // Node records expire after 15 minutes. The node's own record must not appear expired.
         cluster.run(secs(3_000));
         assert_eq!(check::placed(&cluster, "app", count as u32), Ok(()), "{}", cluster.story(50));
-        unbroken(&cluster);
+        assert_no_violations(&cluster);
     }
 }

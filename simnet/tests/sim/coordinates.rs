@@ -1,6 +1,6 @@
-//! Nodes know about how far any two others are from one another.
+//! Tests that network coordinates let nodes estimate the latency between any two other nodes.
 
-use crate::{secs, unbroken};
+use crate::{assert_no_violations, secs};
 use orbweave_core::Input;
 use orbweave_model::Label;
 use orbweave_scheduler::policy::{Near, Policy, Target};
@@ -8,19 +8,19 @@ use orbweave_simnet::link::{LinkModel, RoundTrips};
 use orbweave_simnet::{Cluster, Faults, HostOptions, check};
 use std::time::Duration;
 
-/// In a row, each 10 ms from the next.
+/// Number of nodes. They form a line, with a 10 ms round trip between neighbours.
 const NODES: usize = 12;
-/// How often a driver measures its links.
-const MEASURE: Duration = secs(15);
+/// Interval at which a driver measures the round-trip times of its links.
+const RTT_INTERVAL: Duration = secs(15);
 
 fn round_trip_us(one: usize, other: usize) -> u32 {
     one.abs_diff(other) as u32 * 10_000
 }
 
-/// The fifth node places what shall be near itself and near the tenth. Of the two that may run
-/// it the third is nearer to the fifth, and the eighth to both together.
+/// Node 4 places a workload that should be near itself and near node 9. Of the two candidates, node 2 is
+/// nearer to node 4, but node 7 is nearer to both combined.
 #[test]
-fn what_shall_be_near_two_places_runs_between_them() {
+fn workload_near_two_targets_runs_between_them() {
     for seed in 0..4 {
         let pairs = (0..NODES).flat_map(|one| (0..NODES).map(move |other| round_trip_us(one, other)));
         let topology = RoundTrips {
@@ -44,9 +44,9 @@ fn what_shall_be_near_two_places_runs_between_them() {
         let mut cluster = Cluster::across(topology, hosts, seed, Faults::default());
         (0..NODES).for_each(|i| cluster.join(i));
         cluster.expect(secs(60), check::members_agree);
-        // Until all have said twice in their records where they are.
-        for _ in 0..secs(33 * 60).as_secs() / MEASURE.as_secs() {
-            cluster.run(MEASURE);
+        // Run until every node has published its coordinate twice.
+        for _ in 0..secs(33 * 60).as_secs() / RTT_INTERVAL.as_secs() {
+            cluster.run(RTT_INTERVAL);
             for (one, other) in (0..NODES).flat_map(|one| (0..NODES).map(move |other| (one, other))) {
                 if one != other {
                     let rtt = Duration::from_micros(round_trip_us(one, other).into());
@@ -64,6 +64,6 @@ fn what_shall_be_near_two_places_runs_between_them() {
         cluster.expect(secs(30), |c| check::placed(c, "app", 1));
         let started: Vec<usize> = (0..NODES).filter(|i| !cluster.hosts[*i].started.is_empty()).collect();
         assert_eq!(started, [7], "seed {seed}\n{}", cluster.story(40));
-        unbroken(&cluster);
+        assert_no_violations(&cluster);
     }
 }

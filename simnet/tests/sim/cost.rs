@@ -1,4 +1,4 @@
-//! Counts what something costs: bytes between nodes, and entries that they write down.
+//! Measures protocol overhead: bytes sent between nodes, and entries persisted.
 
 use orbweave_core::Output;
 use orbweave_core::io::Write;
@@ -8,25 +8,25 @@ use orbweave_simnet::check::{Checker, Observed};
 use std::cell::Cell;
 use std::rc::Rc;
 
-/// What was counted.
+/// Counters of traffic and disk writes.
 #[derive(Debug, Default)]
 pub struct Cost {
-    /// Bytes of letters.
-    pub letters: Cell<u64>,
-    /// Bytes of datagrams about leases.
-    pub leases: Cell<u64>,
-    /// Entries beside records that were written down.
-    pub entries: Cell<u64>,
+    /// Bytes of messages between nodes.
+    pub message_bytes: Cell<u64>,
+    /// Bytes of lease datagrams.
+    pub lease_bytes: Cell<u64>,
+    /// Number of entries written or deleted on disk, excluding records.
+    pub entry_writes: Cell<u64>,
 }
 
-/// Counts into it.
-pub struct Count(pub Rc<Cost>);
+/// A checker that only updates a [`Cost`].
+pub struct CostObserver(pub Rc<Cost>);
 
 fn add(to: &Cell<u64>, count: usize) {
     to.set(to.get() + count as u64);
 }
 
-impl Checker for Count {
+impl Checker for CostObserver {
     fn name(&self) -> &'static str {
         "cost"
     }
@@ -34,15 +34,15 @@ impl Checker for Count {
     fn observe(&mut self, _: &Cluster, _: usize, event: &Observed<'_>) -> Result<(), String> {
         let cost = &self.0;
         match event {
-            Observed::Output(Output::Letter { bytes, .. }) => add(&cost.letters, bytes.len()),
+            Observed::Output(Output::Letter { bytes, .. }) => add(&cost.message_bytes, bytes.len()),
             Observed::Output(Output::Persist { writes, .. }) => {
                 let entry =
                     |write: &&Write| matches!(write, Write::PutEntry { .. } | Write::DropEntry { .. });
-                add(&cost.entries, writes.iter().filter(entry).count());
+                add(&cost.entry_writes, writes.iter().filter(entry).count());
             }
             Observed::Said { message: Ok(message), .. } => {
                 if matches!(message, Message::LeaseRequest(_) | Message::LeaseAnswer(_)) {
-                    add(&cost.leases, message.encode().len());
+                    add(&cost.lease_bytes, message.encode().len());
                 }
             }
             _ => {}

@@ -1,15 +1,15 @@
-//! A crash at any point forgets nothing that was acknowledged, and teaches nobody
-//! what its node forgot.
+//! Tests that a crash at any point loses nothing that was acknowledged, and that peers never receive data
+//! that the crashed node has lost.
 
-use crate::{running, secs, unbroken};
+use crate::{assert_no_violations, cluster_with_app, secs};
 use orbweave_model::Wall;
 use orbweave_simnet::{Cluster, DiskModel, Faults, check};
 use std::time::Duration;
 
 #[test]
-fn a_crash_at_any_point_forgets_nothing_that_was_acknowledged() {
+fn crash_at_any_point_loses_no_acknowledged_record() {
     for seed in 0..40 {
-        // A slow disk: most of the time something is not durable yet.
+        // With a slow disk, some writes are pending most of the time.
         let faults = Faults {
             disk: DiskModel::between(Duration::from_millis(20), Duration::from_millis(400)),
             ..Faults::default()
@@ -26,12 +26,12 @@ fn a_crash_at_any_point_forgets_nothing_that_was_acknowledged() {
             spec.generation = 2;
             cluster.submit(host, &name, &spec);
             cluster.run(Duration::from_millis((seed * 53 + round * 97) % 700));
-            acknowledged.extend(ok(&cluster, host));
+            acknowledged.extend(acknowledged_records(&cluster, host));
             cluster.kill(host);
-            unbroken(&cluster);
+            assert_no_violations(&cluster);
             cluster.start(host);
             for bytes in &acknowledged {
-                let record = cluster.read(bytes).expect("a record of ours");
+                let record = cluster.read(bytes).expect("a submitted record is valid");
                 let known = cluster.hosts.iter().any(|h| {
                     let held =
                         h.disk.records().filter_map(|b| cluster.read(b)).find(|r| r.id() == record.id());
@@ -40,18 +40,18 @@ fn a_crash_at_any_point_forgets_nothing_that_was_acknowledged() {
                 assert!(known, "seed {seed}: {record:?} was acknowledged and is lost");
             }
         }
-        unbroken(&cluster);
+        assert_no_violations(&cluster);
     }
 }
 
-fn ok(cluster: &Cluster, host: usize) -> Vec<Vec<u8>> {
+fn acknowledged_records(cluster: &Cluster, host: usize) -> Vec<Vec<u8>> {
     let host = &cluster.hosts[host];
     let replies = host.replies.iter().filter(|(_, reply)| reply.is_ok());
     replies.filter_map(|(id, _)| host.submission(*id)).map(<[u8]>::to_vec).collect()
 }
 
 #[test]
-fn two_submissions_at_once_leave_the_newer_on_disk_whatever_their_order() {
+fn newer_of_two_concurrent_submissions_is_persisted_regardless_of_order() {
     let faults = Faults {
         disk: DiskModel::between(Duration::from_millis(300), Duration::from_millis(300)),
         ..Faults::default()
@@ -72,12 +72,12 @@ fn two_submissions_at_once_leave_the_newer_on_disk_whatever_their_order() {
 }
 
 #[test]
-fn the_same_words_again_are_taken_again_and_older_ones_are_not() {
+fn resubmitted_record_is_accepted_and_older_one_is_rejected() {
     let mut cluster = Cluster::of(2, 3, Faults::default());
     cluster.run(secs(5));
     let mut spec = cluster.spec("app", 1);
     let first = cluster.world.record("app", &spec, cluster.wall());
-    // Also while the first is on its way to the disk.
+    // The duplicate arrives while the first copy is still being written.
     let twice = [cluster.submit_record(0, first.clone()), cluster.submit_record(0, first.clone())];
     cluster.run(secs(5));
     spec.generation = 2;
@@ -90,17 +90,17 @@ fn the_same_words_again_are_taken_again_and_older_ones_are_not() {
         assert_eq!(cluster.hosts[host].replies[&id], Ok(()), "{id}");
     }
     assert!(cluster.hosts[1].replies[&last[1]].as_ref().is_err_and(|why| why.contains("newer")));
-    unbroken(&cluster);
+    assert_no_violations(&cluster);
 }
 
 #[test]
-fn a_node_that_restarts_alone_resumes_what_it_held() {
+fn node_that_restarts_alone_resumes_its_slots() {
     for seed in 0..6 {
-        let mut cluster = running(3, 3, seed, Faults::default());
+        let mut cluster = cluster_with_app(3, 3, seed, Faults::default());
         for i in 0..3 {
             cluster.kill(i);
         }
-        // Longer than node records live.
+        // An hour is longer than the TTL of node records.
         cluster.run([secs(5), secs(3_600)][seed as usize % 2]);
         let alone = seed as usize % 3;
         for _ in 0..3 {
@@ -112,12 +112,12 @@ fn a_node_that_restarts_alone_resumes_what_it_held() {
         }
         cluster.start(alone);
         cluster.expect(secs(30), |c| check::placed(c, "app", 3));
-        unbroken(&cluster);
+        assert_no_violations(&cluster);
     }
 }
 
 #[test]
-fn what_was_admitted_is_resumed_after_its_release_expired() {
+fn admitted_workload_resumes_after_its_release_expires() {
     let mut cluster = Cluster::of(2, 4, Faults::default());
     cluster.expect(secs(30), check::members_agree);
     let mut spec = cluster.spec("app", 2);
@@ -134,8 +134,8 @@ fn what_was_admitted_is_resumed_after_its_release_expired() {
 }
 
 #[test]
-fn a_lone_node_keeps_its_routes_through_a_long_sleep() {
-    let mut cluster = running(1, 2, 1, Faults::default());
+fn single_node_keeps_its_routes_through_a_long_freeze() {
+    let mut cluster = cluster_with_app(1, 2, 1, Faults::default());
     cluster.freeze(0);
     cluster.run(secs(3_600));
     cluster.thaw(0);
@@ -145,5 +145,5 @@ fn a_lone_node_keeps_its_routes_through_a_long_sleep() {
     cluster.restart(0, secs(1));
     cluster.run(secs(2));
     assert_eq!(check::placed(&cluster, "app", 2), Ok(()));
-    unbroken(&cluster);
+    assert_no_violations(&cluster);
 }

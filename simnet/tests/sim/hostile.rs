@@ -1,6 +1,6 @@
-//! Bytes that lie or are broken change nothing and harm nobody.
+//! Tests that forged or malformed input has no effect on a node.
 
-use crate::{running, secs};
+use crate::{cluster_with_app, secs};
 use orbweave_core::Input;
 use orbweave_core::io::SyncId;
 use orbweave_core::message::Message;
@@ -10,11 +10,11 @@ use proptest::prelude::*;
 use std::cell::RefCell;
 
 thread_local! {
-    static CLUSTER: RefCell<Cluster> = RefCell::new(running(3, 2, 1, Faults::default()));
+    static CLUSTER: RefCell<Cluster> = RefCell::new(cluster_with_app(3, 2, 1, Faults::default()));
 }
 
-/// What a node knows and runs.
-fn state(cluster: &Cluster) -> (Vec<Hash>, String, usize) {
+/// Returns a snapshot of host 0's records, slots and instance count.
+fn node_snapshot(cluster: &Cluster) -> (Vec<Hash>, String, usize) {
     let host = &cluster.hosts[0];
     let node = host.up().unwrap();
     let slots = node.slots(&"app".parse().unwrap());
@@ -25,19 +25,19 @@ fn state(cluster: &Cluster) -> (Vec<Hash>, String, usize) {
     )
 }
 
-/// Feeds a node, and says whether its state stayed as it was.
-fn unmoved(inputs: impl FnOnce(&Cluster) -> Vec<Input>) -> bool {
+/// Feeds inputs to host 0, and returns whether its state is unchanged.
+fn is_unchanged_by(inputs: impl FnOnce(&Cluster) -> Vec<Input>) -> bool {
     CLUSTER.with_borrow_mut(|cluster| {
-        let before = state(cluster);
+        let before = node_snapshot(cluster);
         for input in inputs(cluster) {
             cluster.feed(0, input);
         }
-        state(cluster) == before
+        node_snapshot(cluster) == before
     })
 }
 
-/// Genuine bytes that travel in this mesh.
-fn genuine(cluster: &Cluster, which: usize) -> Vec<u8> {
+/// Returns one of the mesh's valid records.
+fn valid_record(cluster: &Cluster, which: usize) -> Vec<u8> {
     let records: Vec<&[u8]> = cluster.hosts[1].disk.records().collect();
     records[which % records.len()].to_vec()
 }
@@ -63,8 +63,8 @@ proptest! {
 
     #[test]
     fn a_mutated_record_changes_nothing_by_gossip_or_datagram(which: usize, edits in edits()) {
-        let sound = unmoved(|cluster| {
-            let mut bytes = genuine(cluster, which);
+        let sound = is_unchanged_by(|cluster| {
+            let mut bytes = valid_record(cluster, which);
             let original = bytes.clone();
             mutate(&mut bytes, &edits);
             if bytes == original {
@@ -79,7 +79,7 @@ proptest! {
 
     #[test]
     fn arbitrary_bytes_change_nothing(bytes in proptest::collection::vec(any::<u8>(), 0..300), number: u64) {
-        let sound = unmoved(|cluster| {
+        let sound = is_unchanged_by(|cluster| {
             let peer = cluster.hosts[1].id;
             vec![
                 Input::Gossip { bytes: bytes.clone() },
@@ -93,7 +93,7 @@ proptest! {
 
     #[test]
     fn a_mutated_reconciliation_brings_nothing_that_is_not_signed(edits in edits(), number: u64) {
-        let sound = unmoved(|cluster| {
+        let sound = is_unchanged_by(|cluster| {
             let peer = cluster.hosts[1].id;
             let store = orbweave_state::store::Store::default();
             let (_, mut hello) = orbweave_state::sync::Session::initiate(&store, cluster.wall(), Default::default()).unwrap();
@@ -109,11 +109,11 @@ proptest! {
 }
 
 #[test]
-fn a_claim_offer_or_answer_with_extreme_numbers_panics_nobody() {
+fn offers_and_responses_with_extreme_numbers_cause_no_panic() {
     use orbweave_core::message::{Answer, Offer};
     use orbweave_model::Resources;
     use orbweave_scheduler::verdict::Verdict;
-    let mut cluster = running(3, 2, 2, Faults::default());
+    let mut cluster = cluster_with_app(3, 2, 2, Faults::default());
     let from = cluster.hosts[1].id;
     for n in [0, 1, u64::from(u32::MAX), u64::MAX / 2, u64::MAX] {
         for generation in [0, 1, n] {
@@ -135,8 +135,8 @@ fn a_claim_offer_or_answer_with_extreme_numbers_panics_nobody() {
                 accelerator_milli: small,
                 power_milliwatt: Some(small),
             };
-            let answer = Answer { id: n, verdict: Verdict::Fits, free, held: small, load: small };
-            for message in [Message::Offer(offer), Message::Answer(answer)] {
+            let response = Answer { id: n, verdict: Verdict::Fits, free, held: small, load: small };
+            for message in [Message::Offer(offer), Message::Answer(response)] {
                 cluster.feed(0, Input::Datagram { from, bytes: message.encode() });
             }
         }
@@ -146,48 +146,48 @@ fn a_claim_offer_or_answer_with_extreme_numbers_panics_nobody() {
 }
 
 #[test]
-fn a_stranger_who_signs_with_its_own_key_is_not_heard() {
+fn records_signed_by_a_non_member_are_ignored() {
     use orbweave_model::Hlc;
     use orbweave_state::record::{Record, RecordKind};
-    let mut cluster = running(3, 2, 3, Faults::default());
-    let stranger = cluster.world.node_key("stranger");
-    let before = state(&cluster);
+    let mut cluster = cluster_with_app(3, 2, 3, Faults::default());
+    let outsider_key = cluster.world.node_key("stranger");
+    let before = node_snapshot(&cluster);
     let spec = cluster.spec("evil", 3).encode();
     let claim = orbweave_core::claim::Claim::default().encode();
     for (kind, key, body) in [
         (RecordKind::WORKLOAD, "evil".to_owned(), spec),
         (RecordKind::CLAIM, "app".to_owned(), claim),
-        (RecordKind::NODE, stranger.node_id().to_string(), vec![0xa0]),
+        (RecordKind::NODE, outsider_key.node_id().to_string(), vec![0xa0]),
         (RecordKind::TRUST, "revoke".to_owned(), vec![0x82, 0x40, 0x80]),
         (RecordKind(77), "what".to_owned(), vec![0xa0]),
     ] {
         let hlc = Hlc { wall: cluster.wall(), count: 0 };
-        let bytes = Record::sign(&stranger, cluster.world.mesh, kind, &key, hlc, body);
+        let bytes = Record::sign(&outsider_key, cluster.world.mesh, kind, &key, hlc, body);
         cluster.feed(0, Input::Gossip { bytes });
     }
-    assert_eq!(state(&cluster), before);
+    assert_eq!(node_snapshot(&cluster), before);
 }
 
 #[test]
-fn a_claim_of_a_life_that_its_node_forgot_is_taken_back() {
+fn claim_from_a_forgotten_incarnation_is_retracted() {
     use orbweave_core::claim::{Claim, ClaimRange};
     use orbweave_model::Hlc;
     use orbweave_scheduler::rivals::Phase;
     use orbweave_state::record::{Record, RecordKind};
-    let mut cluster = running(3, 3, 4, Faults::default());
+    let mut cluster = cluster_with_app(3, 3, 4, Faults::default());
     let mut spec = cluster.spec("app", 1);
     spec.generation = 2;
     cluster.submit(0, "app", &spec);
     cluster.expect(secs(60), |c| check::healthy(c, "app", 1));
-    for forgetful in 0..3 {
-        // Two of the three hold nothing any more, and have said so.
+    for author in 0..3 {
+        // Two of the three nodes hold no slot, and have published empty claims.
         let slots = (0..1).map(|slot| ClaimRange::one(slot, 50, Phase::Running, i64::MAX, Some(2)));
         let body = Claim::of(slots).encode();
         let hlc = Hlc { wall: cluster.wall() + secs(5), count: 0 };
-        let key = &cluster.hosts[forgetful].key;
+        let key = &cluster.hosts[author].key;
         let bytes = Record::sign(key, cluster.world.mesh, RecordKind::CLAIM, "app", hlc, body);
-        // Gossip brings it to all, to its own node last.
-        for host in [1, 2, 0].map(|further| (forgetful + further) % 3) {
+        // Gossip delivers the claim to every node, and to its author last.
+        for host in [1, 2, 0].map(|offset| (author + offset) % 3) {
             cluster.feed(host, Input::Gossip { bytes: bytes.clone() });
         }
         cluster.run(secs(1));

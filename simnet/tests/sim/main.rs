@@ -1,4 +1,4 @@
-//! What a mesh promises, over seeds.
+//! Tests the mesh's guarantees in the simulator, over many seeds.
 
 mod adversaries;
 mod checkers;
@@ -30,8 +30,8 @@ pub(crate) const fn secs(s: u64) -> Duration {
     Duration::from_secs(s)
 }
 
-/// A mesh that is whole and runs `app` with so many replicas.
-pub(crate) fn running(count: usize, replicas: u32, seed: u64, faults: Faults) -> Cluster {
+/// Returns a converged cluster of `count` nodes that runs `replicas` replicas of `app`.
+pub(crate) fn cluster_with_app(count: usize, replicas: u32, seed: u64, faults: Faults) -> Cluster {
     let mut cluster = Cluster::of(count, seed, faults);
     cluster.expect(secs(60), orbweave_simnet::check::members_agree);
     let spec = cluster.spec("app", replicas);
@@ -41,7 +41,7 @@ pub(crate) fn running(count: usize, replicas: u32, seed: u64, faults: Faults) ->
     cluster
 }
 
-/// Nothing that must hold at every moment was broken.
-pub(crate) fn unbroken(cluster: &Cluster) {
+/// Asserts that no checker has reported a violation.
+pub(crate) fn assert_no_violations(cluster: &Cluster) {
     assert!(cluster.violations().is_empty(), "{:#?}\n{}", cluster.violations(), cluster.story(40));
 }

@@ -1,12 +1,12 @@
-//! What was acknowledged arrives, whatever becomes of the nodes where it waits.
+//! Tests that acknowledged messages are delivered despite failures of the nodes that hold them.
 
-use crate::{running, secs, unbroken};
+use crate::{assert_no_violations, cluster_with_app, secs};
 use orbweave_core::messages::{Publication, Topics};
 use orbweave_core::workload::WorkloadOptions;
 use orbweave_simnet::{Cluster, Faults, check};
 use std::time::Duration;
 
-/// Starts one replica of a workload with these topics, on a node that it gives.
+/// Deploys one replica of a workload with these topics, and returns the host that runs it.
 fn deploy(cluster: &mut Cluster, name: &str, publishes: &str, subscribes: &str) -> usize {
     let filters = |text: &str| text.split_whitespace().map(|topic| topic.parse().expect("a topic")).collect();
     let mut topics = Topics::default();
@@ -16,7 +16,7 @@ fn deploy(cluster: &mut Cluster, name: &str, publishes: &str, subscribes: &str) 
     let spec = cluster.spec(name, 1);
     cluster.submit_with(0, name, &spec, &options);
     cluster.expect(secs(90), |c| check::placed(c, name, 1));
-    holder(cluster, name).expect("it runs")
+    holder(cluster, name).expect("the workload is running")
 }
 
 fn holder(cluster: &Cluster, name: &str) -> Option<usize> {
@@ -32,39 +32,41 @@ fn publish(cluster: &mut Cluster, host: usize, times: usize) {
 }
 
 #[test]
-fn messages_survive_nodes_that_crash_again_and_again() {
+fn messages_survive_repeated_crashes() {
     const ROUNDS: usize = 8;
-    const EACH: usize = 5;
+    const MESSAGES_PER_ROUND: usize = 5;
     for seed in 0..4 {
-        let mut cluster = running(5, 1, seed, Faults::rough());
+        let mut cluster = cluster_with_app(5, 1, seed, Faults::rough());
         deploy(&mut cluster, "sender", "news.*", "");
         deploy(&mut cluster, "reader", "", "news.>");
         cluster.run(secs(10));
         for round in 0..ROUNDS {
-            let Some(sender) = holder(&cluster, "sender") else { panic!("seed {seed}: nobody publishes") };
-            publish(&mut cluster, sender, EACH);
-            // Some are with their publisher then, some on their way, and some at the reader.
+            let Some(sender) = holder(&cluster, "sender") else {
+                panic!("seed {seed}: no node runs the sender")
+            };
+            publish(&mut cluster, sender, MESSAGES_PER_ROUND);
+            // At the crash, some messages are at the publisher, some in transit, and some at the subscriber.
             cluster.run(Duration::from_millis(seed * 7 + round as u64 * 11));
             let victim = [Some(sender), holder(&cluster, "reader")][round % 2].unwrap_or(sender);
             cluster.restart(victim, secs(2));
             cluster.expect(secs(90), |c| check::placed(c, "sender", 1));
         }
         cluster.expect(secs(180), check::messages_arrived);
-        let (taken, acknowledged) =
+        let (delivered, acknowledged) =
             (cluster.delivery_ms(Some("reader")).len(), cluster.acknowledged_messages());
-        // All of those rounds at least in which the reader dies.
-        assert!(acknowledged >= ROUNDS * EACH / 2, "seed {seed}: {acknowledged}");
-        assert_eq!(taken, acknowledged, "seed {seed}");
-        unbroken(&cluster);
+        // At least the messages of the rounds in which the subscriber crashes are acknowledged.
+        assert!(acknowledged >= ROUNDS * MESSAGES_PER_ROUND / 2, "seed {seed}: {acknowledged}");
+        assert_eq!(delivered, acknowledged, "seed {seed}");
+        assert_no_violations(&cluster);
     }
 }
 
 #[test]
-fn a_message_waits_for_a_part_of_the_mesh_that_is_cut_off() {
-    let mut cluster = running(4, 1, 1, Faults::default());
+fn message_is_delivered_after_a_partition_heals() {
+    let mut cluster = cluster_with_app(4, 1, 1, Faults::default());
     let sender = deploy(&mut cluster, "sender", "news.*", "");
     let reader = deploy(&mut cluster, "reader", "", "news.day");
-    assert_ne!(sender, reader, "the cut is to go between them");
+    assert_ne!(sender, reader, "the partition must separate the sender from the reader");
     cluster.run(secs(10));
     cluster.partition(&[reader]);
     publish(&mut cluster, sender, 3);
@@ -73,7 +75,7 @@ fn a_message_waits_for_a_part_of_the_mesh_that_is_cut_off() {
     cluster.heal();
     cluster.expect(secs(120), |c| match c.delivery_ms(Some("reader")).len() {
         3 => Ok(()),
-        taken => Err(format!("{taken} were taken")),
+        delivered => Err(format!("{delivered} messages were delivered")),
     });
-    unbroken(&cluster);
+    assert_no_violations(&cluster);
 }

@@ -1,6 +1,6 @@
-//! Networks on which not every host reaches every other, with the production path selection on each host.
+//! Tests of partially connected networks, with the production path selection on each host.
 
-use crate::{secs, unbroken};
+use crate::{assert_no_violations, secs};
 use orbweave_core::node_info::NodeInfo;
 use orbweave_paths::PathKind;
 use orbweave_simnet::schedule::Scenario;
@@ -9,7 +9,7 @@ use orbweave_state::membership::MemberState;
 use orbweave_state::record::RecordKind;
 use std::path::Path;
 
-fn committed() -> Vec<Scenario> {
+fn committed_scenarios() -> Vec<Scenario> {
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("scenarios/paths");
     let read = |entry: std::io::Result<std::fs::DirEntry>| {
         let path = entry.expect("an entry").path();
@@ -21,8 +21,9 @@ fn committed() -> Vec<Scenario> {
     all
 }
 
-/// Hosts `node-0` and up, 20 ms apart, after they have had time to find each other.
-fn started(count: usize, paths: &str, seed: u64) -> Cluster {
+/// Returns a cluster of hosts `node-0` and up with 20 ms round trips, after they have had time to discover
+/// each other.
+fn started_cluster(count: usize, paths: &str, seed: u64) -> Cluster {
     let text = format!(
         "name = 'x'\n[links]\nbetween = 'wan'\nbetween-ms = 10\n\
          [[hosts]]\nname = 'node'\ncount = {count}\nspread = {count}\n[paths]\n{paths}"
@@ -41,17 +42,17 @@ fn is_direct(cluster: &Cluster, a: usize, b: usize) -> bool {
     [cluster.path(a, b), cluster.path(b, a)].iter().all(|path| matches!(path, Some(PathKind::Direct(_))))
 }
 
-/// The addresses of a host in the record that another holds.
-fn published(cluster: &Cluster, at: usize, of: usize) -> Vec<String> {
-    let mut records = cluster.hosts[at].up().expect("a node").records();
-    let record =
-        records.find(|r| r.id().kind == RecordKind::NODE && r.id().author == cluster.hosts[of].id.into());
+/// Returns the addresses of host `subject`, according to the node record held by host `observer`.
+fn published_addresses(cluster: &Cluster, observer: usize, subject: usize) -> Vec<String> {
+    let mut records = cluster.hosts[observer].up().expect("a node").records();
+    let record = records
+        .find(|r| r.id().kind == RecordKind::NODE && r.id().author == cluster.hosts[subject].id.into());
     NodeInfo::decode(record.expect("a record").body()).expect("a node record").addresses
 }
 
 #[test]
-fn every_committed_scenario_with_paths_holds() {
-    for scenario in committed() {
+fn every_committed_scenario_with_paths_passes() {
+    for scenario in committed_scenarios() {
         let seed = scenario.schedule.seed.unwrap_or(0);
         let report = Run::of_scenario(scenario, seed).execute();
         assert_eq!(report.failure(), None, "{report:#?}\n{}", report.story);
@@ -61,21 +62,22 @@ fn every_committed_scenario_with_paths_holds() {
 #[test]
 fn without_path_selection_the_checker_finds_duplicates() {
     let names = ["bridge-does-not-relay", "broken-pairs", "chain", "nat-relay-lost"];
-    let mut scenarios = committed();
+    let mut scenarios = committed_scenarios();
     scenarios.retain(|scenario| names.contains(&scenario.schedule.name.as_str()));
     assert_eq!(scenarios.len(), names.len());
     for mut scenario in scenarios {
         scenario.paths.iter_mut().for_each(|paths| paths.disabled = true);
         scenario.schedule.healed = false;
         let report = Run::of_scenario(scenario, 0).execute();
-        let is_duplicate = |words: &str| words.contains("has run on both") || words.contains("in place of");
+        let is_duplicate =
+            |message: &str| message.contains("has run on both") || message.contains("in place of");
         let found = report.violations.iter().any(|v| v.checker == "surplus" && is_duplicate(&v.words));
         assert!(found, "{}: {:#?}", report.scenario, report.violations);
     }
 }
 
 #[test]
-fn drawn_runs_with_paths_hold_and_survive_a_file() {
+fn random_runs_with_paths_pass_and_round_trip_through_toml() {
     let options = FaultOptions { faults_s: 200, ..FaultOptions::default() };
     let mut seen = std::collections::BTreeSet::new();
     for seed in 0..6 {
@@ -93,49 +95,50 @@ fn drawn_runs_with_paths_hold_and_survive_a_file() {
 #[test]
 fn a_link_moves_to_another_relay_within_three_seconds() {
     for seed in 0..5 {
-        let mut cluster = started(4, "symmetric-nat = ['node-2', 'node-3']", seed);
+        let mut cluster = started_cluster(4, "symmetric-nat = ['node-2', 'node-3']", seed);
         let lost = relay(&cluster, 2, 3).expect("a relay");
         cluster.kill(lost);
         let has_moved = |c: &Cluster| [relay(c, 2, 3), relay(c, 3, 2)] == [Some(1 - lost); 2];
         assert!(cluster.until(secs(3), has_moved).is_some(), "seed {seed}");
         cluster.expect(secs(10), check::members_agree);
-        unbroken(&cluster);
+        assert_no_violations(&cluster);
     }
 }
 
 #[test]
 fn port_preserving_nats_punch_a_hole_and_symmetric_ones_stay_relayed() {
-    let cluster = started(5, "cone-nat = ['node-1', 'node-2']\nsymmetric-nat = ['node-3', 'node-4']", 1);
+    let cluster =
+        started_cluster(5, "cone-nat = ['node-1', 'node-2']\nsymmetric-nat = ['node-3', 'node-4']", 1);
     assert!(is_direct(&cluster, 1, 2));
     assert_eq!(relay(&cluster, 3, 4), Some(0));
-    assert_eq!(published(&cluster, 3, 1), ["192.168.0.1:8081", "10.0.0.1:8081"]);
+    assert_eq!(published_addresses(&cluster, 3, 1), ["192.168.0.1:8081", "10.0.0.1:8081"]);
 }
 
 #[test]
-fn a_mended_route_is_in_use_again_within_five_seconds() {
-    let mut cluster = started(3, "", 2);
+fn repaired_route_is_used_again_within_five_seconds() {
+    let mut cluster = started_cluster(3, "", 2);
     cluster.cut(1, 2);
     cluster.run(secs(30));
     assert_eq!(relay(&cluster, 1, 2), Some(0));
     cluster.mend(1, 2);
     assert!(cluster.until(secs(5), |c| is_direct(c, 1, 2)).is_some());
-    unbroken(&cluster);
+    assert_no_violations(&cluster);
 }
 
 #[test]
 fn a_new_address_is_published_and_reached_from_behind_nat() {
-    let mut cluster = started(3, "symmetric-nat = ['node-2']", 3);
+    let mut cluster = started_cluster(3, "symmetric-nat = ['node-2']", 3);
     cluster.change_address(1);
     let new = Some(PathKind::Direct("10.1.0.1:8081".parse().expect("an address")));
     assert!(cluster.until(secs(3), |c| c.path(2, 1) == new).is_some());
-    assert!(cluster.until(secs(3), |c| published(c, 2, 1) == ["10.1.0.1:8081"]).is_some());
+    assert!(cluster.until(secs(3), |c| published_addresses(c, 2, 1) == ["10.1.0.1:8081"]).is_some());
     cluster.run(secs(20));
-    unbroken(&cluster);
+    assert_no_violations(&cluster);
 }
 
 #[test]
-fn a_peer_that_is_only_heard_keeps_its_replicas_and_gets_no_requests() {
-    let mut cluster = started(3, "no-relay = ['node-0']\napart = [[['node-1'], ['node-2']]]", 4);
+fn peer_reachable_only_by_probes_keeps_its_replicas_and_gets_no_requests() {
+    let mut cluster = started_cluster(3, "no-relay = ['node-0']\napart = [[['node-1'], ['node-2']]]", 4);
     let spec = cluster.spec("app", 3);
     cluster.submit(0, "app", &spec);
     cluster.expect(secs(30), |c| check::placed(c, "app", 3));
@@ -146,23 +149,23 @@ fn a_peer_that_is_only_heard_keeps_its_replicas_and_gets_no_requests() {
     assert_eq!(node.member_state(other), MemberState::Suspect);
     let replicas = &node.routes()[0].replicas;
     assert!(replicas.len() == 2 && replicas.iter().all(|(holder, ..)| *holder != other));
-    unbroken(&cluster);
+    assert_no_violations(&cluster);
 }
 
 #[test]
-fn a_public_host_that_returns_is_redialled_once_it_is_heard() {
+fn restarted_public_host_is_redialled_once_it_is_seen() {
     for seed in 0..4 {
-        let mut cluster = started(3, "no-relay = ['node-0']\nsymmetric-nat = ['node-2']", seed);
+        let mut cluster = started_cluster(3, "no-relay = ['node-0']\nsymmetric-nat = ['node-2']", seed);
         cluster.restart(1, secs(150 + 13 * seed));
         assert!(cluster.until(secs(10), |c| c.connected(1, 2)).is_some(), "seed {seed}");
     }
 }
 
 #[test]
-fn a_mistake_in_the_paths_table_is_named_by_line() {
+fn errors_in_the_paths_table_report_the_line() {
     let error = |paths: &str| {
         let text = format!("name = 'x'\n[paths]\n{paths}\n[[hosts]]\nname = 'a'\n");
-        Scenario::parse(&text).expect_err("a mistake").to_string()
+        Scenario::parse(&text).expect_err("the scenario is invalid").to_string()
     };
     assert_eq!(error("cone-nat = ['b']"), "line 2: paths: there is no host \"b\"");
     let unknown = error("chains = [\n['a'],\n]\nnat = []");

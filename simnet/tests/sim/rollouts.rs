@@ -1,6 +1,6 @@
-//! A change reaches every slot, and goes back only for a reason.
+//! Tests that a rollout reaches every slot, and is rolled back only if it fails.
 
-use crate::{running, secs, unbroken};
+use crate::{assert_no_violations, cluster_with_app, secs};
 use orbweave_core::WorkloadSpec;
 use orbweave_core::workload::{PartOf, Revision, Rollout};
 use orbweave_model::PublicKey;
@@ -9,8 +9,9 @@ use std::time::Duration;
 
 const SETTLE: Duration = secs(5);
 
-/// What runs after `before`, one slot at a time; `env` makes it another revision.
-fn next(before: &WorkloadSpec, env: &str) -> WorkloadSpec {
+/// Returns the specification that follows `before`, rolled out one slot at a time. Setting the variable `env`
+/// makes it a new revision.
+fn next_revision(before: &WorkloadSpec, env: &str) -> WorkloadSpec {
     let mut spec = WorkloadSpec { generation: before.generation + 1, ..before.clone() };
     spec.env.insert(env.into(), "yes".into());
     spec.rollout = Some(Rollout {
@@ -24,94 +25,94 @@ fn next(before: &WorkloadSpec, env: &str) -> WorkloadSpec {
     spec
 }
 
-/// The generation that each slot runs, as the first host that is up sees it.
+/// Returns the generation that each slot runs, as seen by the first running host.
 fn generations(cluster: &Cluster) -> Vec<Option<u64>> {
     let name = "app".parse().unwrap();
     let (_, host) = cluster.up().next().unwrap();
     host.up().unwrap().slots(&name).into_iter().map(|slot| slot.generation).collect()
 }
 
-fn all_run(cluster: &Cluster, replicas: u32, generation: u64) -> Result<(), String> {
+fn all_slots_run_generation(cluster: &Cluster, replicas: u32, generation: u64) -> Result<(), String> {
     check::placed(cluster, "app", replicas)?;
     let generations = generations(cluster);
     let all = generations.iter().all(|g| *g == Some(generation));
-    if all { Ok(()) } else { Err(format!("{generations:?}, not {generation}")) }
+    if all { Ok(()) } else { Err(format!("slots run generations {generations:?}, expected {generation}")) }
 }
 
-fn over(cluster: &Cluster) -> Result<(), String> {
+fn rollout_finished(cluster: &Cluster) -> Result<(), String> {
     let name = "app".parse().unwrap();
-    let over = cluster.up().all(|(_, h)| h.up().unwrap().progress(&name).is_some_and(|p| p.is_over));
-    if over { Ok(()) } else { Err("it is not over everywhere".into()) }
+    let finished = cluster.up().all(|(_, h)| h.up().unwrap().progress(&name).is_some_and(|p| p.is_over));
+    if finished { Ok(()) } else { Err("not all nodes see the rollout as finished".into()) }
 }
 
-/// A mesh that rolled generation 2 out, and the specification of that.
-fn rolled(seed: u64) -> (Cluster, WorkloadSpec) {
-    let mut cluster = running(5, 4, seed, Faults::default());
-    let spec = next(&cluster.spec("app", 4), "SECOND");
+/// Returns a cluster that has rolled out generation 2, and that generation's specification.
+fn rolled_out_cluster(seed: u64) -> (Cluster, WorkloadSpec) {
+    let mut cluster = cluster_with_app(5, 4, seed, Faults::default());
+    let spec = next_revision(&cluster.spec("app", 4), "SECOND");
     cluster.submit(1, "app", &spec);
-    let took = cluster.expect(secs(90), over);
-    assert!(took >= SETTLE * 4, "one at a time, each settled: {took:?}");
-    all_run(&cluster, 4, 2).unwrap();
+    let took = cluster.expect(secs(90), rollout_finished);
+    assert!(took >= SETTLE * 4, "the slots must settle one at a time, but the rollout took only {took:?}");
+    all_slots_run_generation(&cluster, 4, 2).unwrap();
     (cluster, spec)
 }
 
 #[test]
-fn what_settled_everywhere_stays_over_restarts_failovers_and_more_replicas() {
+fn settled_revision_survives_restarts_failovers_and_scaling() {
     for seed in 0..6 {
-        let (mut cluster, spec) = rolled(seed);
-        // Twice in a row, within the time that an instance takes to settle.
+        let (mut cluster, spec) = rolled_out_cluster(seed);
+        // Restart all nodes twice within the settle time.
         for _ in 0..2 {
             (0..5).for_each(|i| cluster.kill(i));
             (0..5).for_each(|i| cluster.start(i));
             cluster.run(secs(2));
         }
-        cluster.expect(secs(60), |c| all_run(c, 4, 2));
+        cluster.expect(secs(60), |c| all_slots_run_generation(c, 4, 2));
         cluster.kill(seed as usize % 5);
         cluster.expect(secs(30), |c| check::placed(c, "app", 4));
-        all_run(&cluster, 4, 2).unwrap();
+        all_slots_run_generation(&cluster, 4, 2).unwrap();
         let more = WorkloadSpec { generation: 3, replicas: 9, ..spec };
         let entry = (seed as usize + 1) % 5;
         cluster.submit(entry, "app", &more);
         cluster.expect(secs(60), |c| check::placed(c, "app", 9));
-        all_run(&cluster, 9, 3).expect("what begins anew begins with what is proven");
-        unbroken(&cluster);
+        all_slots_run_generation(&cluster, 9, 3).expect("new replicas start with the settled revision");
+        assert_no_violations(&cluster);
     }
 }
 
 #[test]
-fn what_does_not_come_up_is_taken_back_and_can_be_tried_once_more() {
+fn failed_revision_is_rolled_back_and_can_be_retried() {
     for seed in 0..6 {
-        let mut cluster = running(5, 4, seed, Faults::default());
+        let mut cluster = cluster_with_app(5, 4, seed, Faults::default());
         let before = cluster.spec("app", 4);
         (0..5).for_each(|i| cluster.hosts[i].options.broken = true);
-        let mut spec = next(&before, "SECOND");
+        let mut spec = next_revision(&before, "SECOND");
         cluster.submit(1, "app", &spec);
         let name = "app".parse().unwrap();
         let failed = |c: &Cluster| {
             let failed =
                 c.up().all(|(_, h)| h.up().unwrap().progress(&name).is_some_and(|p| p.failed.is_some()));
-            if failed { Ok(()) } else { Err("somebody does not know that it failed".into()) }
+            if failed { Ok(()) } else { Err("not all nodes see the rollout as failed".into()) }
         };
         cluster.expect(secs(60), failed);
-        // Whoever saw it goes, and nobody forgets.
+        // The failure must be remembered even if the node that observed it crashes.
         cluster.kill(seed as usize % 5);
         cluster.run(secs(30));
         (0..5).for_each(|i| cluster.hosts[i].options.broken = false);
         cluster.start(seed as usize % 5);
-        cluster.expect(secs(60), |c| all_run(c, 4, 1));
+        cluster.expect(secs(60), |c| all_slots_run_generation(c, 4, 1));
         cluster.run(secs(60));
-        all_run(&cluster, 4, 1).expect("it does not begin again by itself");
+        all_slots_run_generation(&cluster, 4, 1).expect("a failed rollout is not retried automatically");
         spec.generation = 3;
         spec.rollout.as_mut().unwrap().attempt = Some(1);
         cluster.submit(2, "app", &spec);
-        cluster.expect(secs(120), over);
-        all_run(&cluster, 4, 3).unwrap();
-        unbroken(&cluster);
+        cluster.expect(secs(120), rollout_finished);
+        all_slots_run_generation(&cluster, 4, 3).unwrap();
+        assert_no_violations(&cluster);
     }
 }
 
 #[test]
-fn a_revision_before_that_nobody_may_run_holds_nothing_up() {
+fn revoked_previous_revision_does_not_block_a_rollout() {
     for seed in 0..4 {
         let mut cluster = Cluster::of(5, seed, Faults::default());
         cluster.expect(secs(60), check::members_agree);
@@ -123,39 +124,39 @@ fn a_revision_before_that_nobody_may_run_holds_nothing_up() {
         let revocation = cluster.world.revocation(publisher, cluster.wall());
         cluster.submit_record(1, revocation);
         cluster.run(secs(20));
-        let mut spec = next(&before, "SECOND");
+        let mut spec = next_revision(&before, "SECOND");
         spec.release = cluster.world.release_of("app", 2, 1_000, false);
         cluster.submit(2, "app", &spec);
-        cluster.expect(secs(60), |c| all_run(c, 3, 2));
-        unbroken(&cluster);
+        cluster.expect(secs(60), |c| all_slots_run_generation(c, 3, 2));
+        assert_no_violations(&cluster);
     }
 }
 
 #[test]
-fn what_is_neither_new_nor_old_goes_on_until_its_turn() {
+fn intermediate_revision_keeps_running_until_its_slot_is_updated() {
     for seed in 0..4 {
-        let mut cluster = running(5, 4, seed, Faults::default());
+        let mut cluster = cluster_with_app(5, 4, seed, Faults::default());
         let first = cluster.spec("app", 4);
-        let second = next(&first, "SECOND");
+        let second = next_revision(&first, "SECOND");
         cluster.submit(1, "app", &second);
-        // In the middle of it comes the third, which could go back to the first alone.
+        // The third revision arrives mid-rollout, and can only roll back to the first.
         cluster.run(SETTLE * 2);
         let middle = generations(&cluster);
         assert!(middle.contains(&Some(2)) && middle.contains(&Some(1)), "{middle:?}");
-        let mut third = next(&second, "THIRD");
+        let mut third = next_revision(&second, "THIRD");
         let previous: Revision = first.revision();
         third.rollout.as_mut().unwrap().previous = Some(previous);
         let started = |c: &Cluster| c.hosts.iter().map(|h| h.started.len()).sum::<usize>();
         let before = started(&cluster);
         cluster.submit(2, "app", &third);
-        cluster.expect(secs(120), |c| all_run(c, 4, 3));
-        assert_eq!(started(&cluster) - before, 4, "each slot began anew once");
-        unbroken(&cluster);
+        cluster.expect(secs(120), |c| all_slots_run_generation(c, 4, 3));
+        assert_eq!(started(&cluster) - before, 4, "each slot must restart exactly once");
+        assert_no_violations(&cluster);
     }
 }
 
 #[test]
-fn what_changed_as_one_goes_back_as_one() {
+fn workloads_updated_together_are_rolled_back_together() {
     let part = |generation| Some(PartOf { application: "shop".parse().unwrap(), generation });
     let runs = |cluster: &Cluster, name: &str| {
         let name = name.parse().unwrap();
@@ -163,36 +164,39 @@ fn what_changed_as_one_goes_back_as_one() {
         host.up().unwrap().slots(&name).iter().map(|slot| slot.generation).collect::<Vec<_>>()
     };
     for seed in 0..4 {
-        let mut cluster = running(5, 2, seed, Faults::default());
+        let mut cluster = cluster_with_app(5, 2, seed, Faults::default());
         let change = |cluster: &Cluster, name: &str, env: &str, generation| {
             let before = WorkloadSpec { part_of: part(1), ..cluster.spec(name, 2) };
-            WorkloadSpec { part_of: part(generation), ..next(&before, env) }
+            WorkloadSpec { part_of: part(generation), ..next_revision(&before, env) }
         };
         cluster.submit(0, "web", &cluster.spec("web", 2));
         cluster.submit(0, "log", &cluster.spec("log", 2));
         cluster.expect(secs(60), |c| check::placed(c, "web", 2).and_then(|()| check::placed(c, "log", 2)));
-        // One change brings two of them, and one of these starts nowhere; the third changed
-        // before.
+        // `app` and `web` are updated together, and `web` never starts. `log` belongs to an earlier update.
         let [app, web, log] = [("app", "SECOND", 2), ("web", "BAD", 2), ("log", "SECOND", 1)]
             .map(|(name, env, generation)| (name, change(&cluster, name, env, generation)));
         for (name, spec) in [&app, &log, &web] {
             cluster.submit(1, name, spec);
         }
-        let back = |c: &Cluster| {
+        let rolled_back = |c: &Cluster| {
             let all = ["app", "web", "log"].map(|name| runs(c, name));
             let wanted = [vec![Some(1); 2], vec![Some(1); 2], vec![Some(2); 2]];
-            if all == wanted { Ok(()) } else { Err(format!("{all:?}, not {wanted:?}")) }
+            if all == wanted {
+                Ok(())
+            } else {
+                Err(format!("slots run generations {all:?}, expected {wanted:?}"))
+            }
         };
         cluster.run(SETTLE * 3);
-        cluster.expect(secs(120), back);
+        cluster.expect(secs(120), rolled_back);
         cluster.run(secs(60));
-        back(&cluster).expect("it does not begin again by itself");
-        // Whoever forgot what it saw learns it from claims.
+        rolled_back(&cluster).expect("a failed rollout is not retried automatically");
+        // After a restart, nodes recover the rollout's failure from claims.
         (0..5).for_each(|i| cluster.kill(i));
         (0..5).for_each(|i| cluster.start(i));
         cluster.run(secs(60));
-        back(&cluster).expect("it is not forgotten");
-        // Changed once more, both begin anew.
+        rolled_back(&cluster).expect("the rollback survives a restart");
+        // Another update starts both rollouts again.
         for (name, env) in [("app", "SECOND"), ("web", "THIRD")] {
             let mut spec = change(&cluster, name, env, 3);
             spec.generation = 3;
@@ -203,6 +207,6 @@ fn what_changed_as_one_goes_back_as_one() {
             let all = ["app", "web"].map(|name| runs(c, name));
             if all.iter().flatten().all(|g| *g == Some(3)) { Ok(()) } else { Err(format!("{all:?}")) }
         });
-        unbroken(&cluster);
+        assert_no_violations(&cluster);
     }
 }

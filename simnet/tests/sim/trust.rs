@@ -1,6 +1,6 @@
-//! Revocation, in whatever order records arrive.
+//! Tests of revocations, certificates and releases, with records arriving in any order.
 
-use crate::{running, secs, unbroken};
+use crate::{assert_no_violations, cluster_with_app, secs};
 use orbweave_core::Input;
 use orbweave_core::exclusive::Exclusive;
 use orbweave_core::register::StoreVoters;
@@ -12,19 +12,19 @@ use std::collections::BTreeSet;
 #[test]
 fn a_revoked_nodes_records_vanish_in_any_order_of_arrival() {
     for seed in 0..6 {
-        let mut cluster = running(4, 4, seed, Faults::default());
+        let mut cluster = cluster_with_app(4, 4, seed, Faults::default());
         let victim = 3;
         let key = cluster.hosts[victim].key.public();
-        let spoken: Vec<Vec<u8>> = cluster.hosts[victim].disk.records().map(<[u8]>::to_vec).collect();
+        let victim_records: Vec<Vec<u8>> = cluster.hosts[victim].disk.records().map(<[u8]>::to_vec).collect();
         let revocation = cluster.world.revocation(key, cluster.wall());
-        // A node that knows nobody hears both, the one first or the other.
+        // A restarted node receives the victim's records and the revocation in varying order.
         let late = 2;
         cluster.kill(late);
         cluster.submit_record(0, revocation.clone());
         cluster.run(secs(20));
         cluster.kill(victim);
         cluster.start(late);
-        let mut all = spoken;
+        let mut all = victim_records;
         let at = [0, all.len() / 2, all.len()][seed as usize % 3];
         all.insert(at, revocation);
         for bytes in all {
@@ -33,22 +33,23 @@ fn a_revoked_nodes_records_vanish_in_any_order_of_arrival() {
         cluster.expect(secs(60), |c| {
             check::placed(c, "app", 4)?;
             check::converged(c)?;
-            let left = c.up().find(|(_, h)| {
+            let stale = c.up().find(|(_, h)| {
                 let author = |b: &[u8]| c.read(b).is_some_and(|r| r.id().author == key);
                 h.disk.records().any(author) || h.up().unwrap().members().iter().any(|m| m.node == key.into())
             });
-            left.map_or(Ok(()), |(_, h)| Err(format!("{} still knows it", h.name)))
+            stale
+                .map_or(Ok(()), |(_, h)| Err(format!("{} still has the revoked node or its records", h.name)))
         });
         cluster.restart(0, secs(1));
         cluster.expect(secs(60), |c| check::placed(c, "app", 4).and_then(|()| check::converged(c)));
-        unbroken(&cluster);
+        assert_no_violations(&cluster);
     }
 }
 
 #[test]
-fn a_release_whose_time_has_not_come_is_taken_when_it_has() {
-    // The first node's clock is twenty seconds ahead, and the release is dated by it. Of
-    // two nodes neither can know whose clock is wrong.
+fn future_dated_release_is_accepted_once_it_is_valid() {
+    // The first node's clock is 20 s ahead, and the release is dated by that clock. With only two nodes,
+    // neither can determine which clock is wrong.
     let mut hosts = vec![HostOptions::default(); 2];
     hosts[0].clock.skew_ms = 20_000;
     let mut cluster = Cluster::with(hosts, 1, Faults::default());
@@ -61,7 +62,7 @@ fn a_release_whose_time_has_not_come_is_taken_when_it_has() {
     cluster.run(secs(30));
     cluster.expect(secs(5), |c| {
         check::placed(c, "app", 3).or_else(|_| {
-            // The first node may hold all by now; the others accept the release all the same.
+            // The first node may hold all slots by now, but every node must still accept the release.
             let ok = c.up().all(|(_, h)| h.up().unwrap().workloads()[0].release.is_ok());
             if ok { Ok(()) } else { Err("a node still refuses the release".into()) }
         })
@@ -69,7 +70,7 @@ fn a_release_whose_time_has_not_come_is_taken_when_it_has() {
 }
 
 #[test]
-fn certificates_past_half_of_their_life_are_renewed_and_travel_as_records() {
+fn certificates_past_half_their_lifetime_are_renewed_and_replicated() {
     let old = HostOptions { certified_ago: secs(80 * 24 * 3_600), ..HostOptions::default() };
     let mut cluster = Cluster::with(vec![old; 4], 2, Faults::default());
     let before: Vec<_> = cluster.hosts.iter().map(|h| h.certificate.clone()).collect();
@@ -79,47 +80,49 @@ fn certificates_past_half_of_their_life_are_renewed_and_travel_as_records() {
     });
     cluster.restart(2, secs(1));
     cluster.expect(secs(90), |c| check::members_agree(c).and_then(|()| check::converged(c)));
-    unbroken(&cluster);
+    assert_no_violations(&cluster);
 }
 
 #[test]
-fn a_node_that_was_away_longer_than_its_certificate_lives_renews_it_and_links_again() {
-    let [fresh, away] = [1, 91].map(|days| secs(days * 24 * 3_600));
-    let hosts = [fresh, fresh, away].map(|ago| HostOptions { certified_ago: ago, ..HostOptions::default() });
+fn node_with_an_expired_certificate_renews_it_and_reconnects() {
+    let [fresh, expired] = [1, 91].map(|days| secs(days * 24 * 3_600));
+    let hosts =
+        [fresh, fresh, expired].map(|ago| HostOptions { certified_ago: ago, ..HostOptions::default() });
     let mut cluster = Cluster::strangers(hosts.to_vec(), 5, Faults::default());
     (0..3).for_each(|i| cluster.start(i));
     cluster.introduce(1, 0);
-    // It knows only a node that cannot renew.
+    // The node with the expired certificate only has the address of a peer that cannot renew it.
     cluster.introduce(2, 1);
     cluster.run(secs(30));
     assert!(cluster.hosts[1].up().unwrap().members().len() == 2, "an expired certificate gets no link");
     cluster.introduce(2, 0);
     cluster.expect(secs(60), |c| check::members_agree(c).and_then(|()| check::converged(c)));
-    unbroken(&cluster);
+    assert_no_violations(&cluster);
 }
 
 #[test]
 fn a_revoked_publishers_component_stops_everywhere() {
-    let mut cluster = running(3, 2, 1, Faults::default());
+    let mut cluster = cluster_with_app(3, 2, 1, Faults::default());
     let publisher = cluster.world.publisher_key();
     let revocation = cluster.world.revocation(publisher, cluster.wall());
     cluster.submit_record(1, revocation);
     cluster.expect(secs(60), |c| check::gone(c, "app"));
 }
 
-/// What each host runs.
+/// Returns all instances, each with the index of its host.
 fn instances(cluster: &Cluster) -> BTreeSet<(usize, InstanceId)> {
-    let of = |(i, host): (usize, &orbweave_simnet::Host)| {
+    let host_instances = |(i, host): (usize, &orbweave_simnet::Host)| {
         host.instances.keys().map(move |id| (i, *id)).collect::<Vec<_>>()
     };
-    cluster.hosts.iter().enumerate().flat_map(of).collect()
+    cluster.hosts.iter().enumerate().flat_map(host_instances).collect()
 }
 
-/// A mesh in which a start takes five seconds, in the middle of an update.
-fn updating(second_publisher: bool) -> (Cluster, BTreeSet<(usize, InstanceId)>) {
+/// Returns a cluster in the middle of an update, and the instances from before the update. Starting an
+/// instance takes five seconds.
+fn updating_cluster(second_publisher: bool) -> (Cluster, BTreeSet<(usize, InstanceId)>) {
     let start = (secs(5), secs(5));
     let executor = ExecutorModel { start, ..ExecutorModel::default() };
-    let mut cluster = running(3, 3, 1, Faults { executor, ..Faults::default() });
+    let mut cluster = cluster_with_app(3, 3, 1, Faults { executor, ..Faults::default() });
     let before = instances(&cluster);
     let mut update = cluster.spec("app", 3);
     update.generation += 1;
@@ -129,32 +132,32 @@ fn updating(second_publisher: bool) -> (Cluster, BTreeSet<(usize, InstanceId)>) 
         update.env.insert("GREETING".into(), "hello".into());
     }
     cluster.submit(0, "app", &update);
-    // A look at what is here already takes five seconds too.
+    // Checking a component that is already present also takes five seconds.
     cluster.run(secs(8));
-    assert!(instances(&cluster).len() > before.len(), "the update is on its way");
+    assert!(instances(&cluster).len() > before.len(), "the update must be in progress");
     (cluster, before)
 }
 
 #[test]
-fn people_who_go_back_in_the_middle_of_an_update_keep_what_runs() {
-    let (mut cluster, before) = updating(false);
-    let mut back = cluster.spec("app", 3);
-    back.generation += 2;
-    cluster.submit(0, "app", &back);
+fn reverting_during_an_update_keeps_the_running_instances() {
+    let (mut cluster, before) = updating_cluster(false);
+    let mut reverted = cluster.spec("app", 3);
+    reverted.generation += 2;
+    cluster.submit(0, "app", &reverted);
     cluster.run(secs(20));
     assert_eq!(instances(&cluster), before);
     cluster.expect(secs(5), |c| check::placed(c, "app", 3));
-    unbroken(&cluster);
+    assert_no_violations(&cluster);
 }
 
 #[test]
 fn an_update_whose_publisher_is_revoked_in_the_middle_of_it_never_runs() {
-    let (mut cluster, before) = updating(true);
+    let (mut cluster, before) = updating_cluster(true);
     let revocation = cluster.world.revocation(cluster.world.second_publisher_key(), cluster.wall());
     cluster.submit_record(1, revocation);
     cluster.run(secs(20));
     assert_eq!(instances(&cluster), before);
-    unbroken(&cluster);
+    assert_no_violations(&cluster);
 }
 
 #[test]
@@ -169,12 +172,12 @@ fn a_workload_fails_over_after_its_release_expired() {
     let holder = cluster.up().find(|(_, host)| !host.instances.is_empty()).unwrap().0;
     cluster.kill(holder);
     cluster.expect(secs(60), |c| check::placed(c, "app", 1));
-    unbroken(&cluster);
+    assert_no_violations(&cluster);
 }
 
 #[test]
 fn a_revoked_operators_workload_stays_listed_through_restarts_and_runs_nothing() {
-    let mut cluster = running(3, 2, 1, Faults::default());
+    let mut cluster = cluster_with_app(3, 2, 1, Faults::default());
     cluster.kill(2);
     cluster.run(secs(1));
     let revocation = cluster.world.revocation(cluster.world.operator.public(), cluster.wall());

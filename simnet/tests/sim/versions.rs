@@ -1,13 +1,19 @@
-//! Nodes of several versions: what is not understood is kept and carried.
+//! Tests of mixed versions: unknown fields and record kinds are stored and forwarded.
 
-use crate::{secs, unbroken};
+use crate::{assert_no_violations, secs};
 use orbweave_model::Hlc;
 use orbweave_simnet::{Cluster, Faults, check};
 use orbweave_state::record::{Record, RecordKind};
 use orbweave_trust::{Domain, SecretKey};
 
-/// A record whose payload has one more key than this version knows.
-fn newer(cluster: &Cluster, author: &SecretKey, kind: RecordKind, key: &str, body: Vec<u8>) -> Vec<u8> {
+/// Returns a signed record whose payload has an extra key that this version does not recognise.
+fn newer_version_record(
+    cluster: &Cluster,
+    author: &SecretKey,
+    kind: RecordKind,
+    key: &str,
+    body: Vec<u8>,
+) -> Vec<u8> {
     let hlc = Hlc { wall: cluster.wall(), count: 0 };
     let signed = Record::sign(author, cluster.world.mesh, kind, key, hlc, body);
     let mut payload = minicbor::Decoder::new(&signed[1..]).bytes().unwrap().to_vec();
@@ -22,12 +28,12 @@ fn newer(cluster: &Cluster, author: &SecretKey, kind: RecordKind, key: &str, bod
 }
 
 #[test]
-fn what_a_newer_version_says_is_kept_forwarded_and_verified_through_a_third_node_and_a_restart() {
+fn newer_version_records_survive_forwarding_and_restarts() {
     for seed in 0..4 {
         let faults = if seed % 2 == 0 { Faults::default() } else { Faults::default().without_gossip() };
         let mut cluster = Cluster::of(4, seed, faults);
         cluster.expect(secs(30), check::members_agree);
-        // The last node reaches only the one before it, and so on: records are carried.
+        // The nodes form a chain, so records must be forwarded.
         for (a, b) in [(0, 2), (0, 3), (1, 3)] {
             cluster.cut(a, b);
             cluster.cut(b, a);
@@ -37,10 +43,17 @@ fn what_a_newer_version_says_is_kept_forwarded_and_verified_through_a_third_node
         assert!((0xa0..0xb0).contains(&spec[0]));
         spec[0] += 1;
         minicbor::Encoder::new(&mut spec).u8(99).unwrap().str("also new").unwrap();
-        let deploy = newer(&cluster, &cluster.world.operator, RecordKind::WORKLOAD, "app", spec);
+        let deploy =
+            newer_version_record(&cluster, &cluster.world.operator, RecordKind::WORKLOAD, "app", spec);
         let author = cluster.hosts[0].key.clone();
-        let unknown = newer(&cluster, &author, RecordKind(200), "of-a-later-version", b"anything".to_vec());
-        // Node 0 is of that version: its disk has what it says.
+        let unknown = newer_version_record(
+            &cluster,
+            &author,
+            RecordKind(200),
+            "of-a-later-version",
+            b"anything".to_vec(),
+        );
+        // Node 0 acts as the newer version, so its disk already has the record.
         cluster.plant(0, &unknown);
         let id = cluster.submit_record(0, deploy.clone());
         cluster.feed(0, orbweave_core::Input::Gossip { bytes: unknown.clone() });
@@ -57,6 +70,6 @@ fn what_a_newer_version_says_is_kept_forwarded_and_verified_through_a_third_node
         assert!(all(&cluster));
         assert_eq!(cluster.hosts[3].up().unwrap().workloads()[0].spec.replicas, 1);
         assert!(cluster.read(&unknown).is_some());
-        unbroken(&cluster);
+        assert_no_violations(&cluster);
     }
 }

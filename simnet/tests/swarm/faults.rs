@@ -1,4 +1,4 @@
-//! Single faults do what they say.
+//! Tests that individual faults have their documented effect.
 
 use orbweave_core::EventKind;
 use orbweave_simnet::schedule::{Action, Kind};
@@ -6,7 +6,7 @@ use orbweave_simnet::{Cluster, FaultOptions, Faults, Schedule, check};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-fn running(seed: u64) -> Cluster {
+fn cluster_with_app(seed: u64) -> Cluster {
     let mut cluster = Cluster::of(4, seed, Faults::default());
     cluster.expect(Duration::from_secs(60), check::members_agree);
     let spec = cluster.spec("app", 2);
@@ -16,25 +16,25 @@ fn running(seed: u64) -> Cluster {
 }
 
 #[test]
-fn a_node_whose_disk_is_full_goes_on_and_takes_nothing_new_until_there_is_room() {
-    let mut cluster = running(1);
+fn node_with_a_full_disk_keeps_running_but_accepts_no_new_work() {
+    let mut cluster = cluster_with_app(1);
     let holder = (0..4).find(|i| cluster.hosts[*i].instances.values().any(|instance| instance.running));
-    let full = holder.expect("somebody runs it");
+    let full = holder.expect("a node runs the workload");
     cluster.hosts[full].disk_full = true;
     let entry = (full + 1) % 4;
     let everywhere = cluster.spec("other", 4);
     cluster.submit(entry, "other", &everywhere);
-    let told = |cluster: &Cluster, kind| cluster.hosts[full].events.iter().any(|(_, e)| e.kind == kind);
+    let has_event = |cluster: &Cluster, kind| cluster.hosts[full].events.iter().any(|(_, e)| e.kind == kind);
     cluster.expect(Duration::from_secs(30), |c| {
-        let refuses = told(c, EventKind::DiskFailed);
-        if refuses { Ok(()) } else { Err("the node does not know of its disk".to_owned()) }
+        let refuses = has_event(c, EventKind::DiskFailed);
+        if refuses { Ok(()) } else { Err("the node has not reported the disk failure".to_owned()) }
     });
-    // What it says and is told from now on is not promised, and costs it nothing.
+    // The node rejects new submissions from now on, but keeps its replicas.
     let third = cluster.spec("third", 1);
     let refused = cluster.submit(full, "third", &third);
     cluster.run(Duration::from_secs(60));
     assert!(matches!(cluster.hosts[full].replies.get(&refused), Some(Err(_))));
-    assert!(cluster.hosts[full].is_up(), "it goes on");
+    assert!(cluster.hosts[full].is_up(), "the node must keep running");
     let runs = |cluster: &Cluster, name: &str| {
         let mut instances = cluster.hosts[full].instances.values();
         instances.any(|instance| instance.running && instance.workload.as_str() == name)
@@ -44,20 +44,20 @@ fn a_node_whose_disk_is_full_goes_on_and_takes_nothing_new_until_there_is_room()
     cluster.expect(Duration::from_secs(60), |c| check::healthy(c, "app", 2));
     cluster.expect(Duration::from_secs(120), |c| check::healthy(c, "other", 4));
     cluster.expect(Duration::from_secs(30), |c| {
-        if told(c, EventKind::DiskBack) {
+        if has_event(c, EventKind::DiskBack) {
             Ok(())
         } else {
-            Err("the node does not know that it may write".to_owned())
+            Err("the node has not reported the disk's recovery".to_owned())
         }
     });
     let pending = cluster.hosts[full].disk.pending();
-    assert!(pending < 3, "{pending} batches wait");
+    assert!(pending < 3, "{pending} batches are pending");
     assert!(cluster.violations().is_empty(), "{:#?}", cluster.violations());
 }
 
 #[test]
 fn batches_that_wait_for_a_slow_disk_share_a_transaction() {
-    let mut cluster = running(3);
+    let mut cluster = cluster_with_app(3);
     let slow = Duration::from_secs(2);
     cluster.hosts[1].slow_disk = Some(slow);
     let spec = cluster.spec("other", 0);
@@ -66,15 +66,19 @@ fn batches_that_wait_for_a_slow_disk_share_a_transaction() {
         commands.push(cluster.submit(1, &format!("other-{n}"), &spec));
         cluster.run(Duration::from_millis(100));
     }
-    // The last waits for the transaction under way, and for its own.
-    let answered = |c: &Cluster| commands.iter().all(|id| c.hosts[1].replies.contains_key(id));
-    assert!(cluster.until(slow * 2, answered).is_some(), "{} batches wait", cluster.hosts[1].disk.pending());
+    // The last command waits for the transaction in progress, and then for its own.
+    let all_replied = |c: &Cluster| commands.iter().all(|id| c.hosts[1].replies.contains_key(id));
+    assert!(
+        cluster.until(slow * 2, all_replied).is_some(),
+        "{} batches are pending",
+        cluster.hosts[1].disk.pending()
+    );
     assert!(cluster.violations().is_empty(), "{:#?}", cluster.violations());
 }
 
 #[test]
-fn a_link_that_was_cut_twice_is_whole_after_the_second_mend() {
-    let mut cluster = running(2);
+fn link_cut_twice_needs_two_repairs() {
+    let mut cluster = cluster_with_app(2);
     let alone = |cluster: &Cluster| (1..4).all(|i| !cluster.connected(0, i));
     cluster.partition(&[0]);
     cluster.partition(&[0, 1]);
@@ -93,25 +97,25 @@ fn a_link_that_was_cut_twice_is_whole_after_the_second_mend() {
 }
 
 #[test]
-fn every_kind_of_fault_is_drawn_in_at_least_a_twentieth_of_the_seeds() {
+fn every_kind_of_fault_occurs_in_at_least_5_percent_of_seeds() {
     const SEEDS: usize = 300;
     let mut seen: BTreeMap<Kind, usize> = BTreeMap::new();
     for seed in 0..SEEDS as u64 {
-        let drawn = Schedule::draw(seed, 20, &FaultOptions::default());
-        let mut kinds: BTreeSet<Kind> = drawn.events.iter().filter_map(|event| event.part_of).collect();
-        if !drawn.links.gossip {
+        let schedule = Schedule::draw(seed, 20, &FaultOptions::default());
+        let mut kinds: BTreeSet<Kind> = schedule.events.iter().filter_map(|event| event.part_of).collect();
+        if !schedule.links.gossip {
             kinds.insert(Kind::GossipOff);
         }
-        if drawn.hosts.iter().any(|host| host.drift_ppm != 0) {
+        if schedule.hosts.iter().any(|host| host.drift_ppm != 0) {
             kinds.insert(Kind::Drift);
         }
-        if drawn.hosts.iter().any(|host| host.previous_version) {
+        if schedule.hosts.iter().any(|host| host.previous_version) {
             kinds.insert(Kind::PreviousVersion);
         }
-        if drawn.hosts.iter().any(|host| host.certified_hours_ago.is_some()) {
+        if schedule.hosts.iter().any(|host| host.certified_hours_ago.is_some()) {
             kinds.insert(Kind::OldCertificates);
         }
-        if drawn.hosts.iter().any(|host| !host.zone.is_empty()) {
+        if schedule.hosts.iter().any(|host| !host.zone.is_empty()) {
             kinds.insert(Kind::Zones);
         }
         for kind in kinds {
@@ -125,8 +129,8 @@ fn every_kind_of_fault_is_drawn_in_at_least_a_twentieth_of_the_seeds() {
 }
 
 #[test]
-fn a_kind_of_weight_zero_is_never_drawn() {
-    // So many faults that each kind is among them.
+fn fault_kind_with_weight_zero_is_never_generated() {
+    // Generate enough faults that every enabled kind occurs.
     let options = FaultOptions {
         crash: 0,
         kind_on_ppm: 1_000_000,
@@ -134,8 +138,8 @@ fn a_kind_of_weight_zero_is_never_drawn() {
         ..FaultOptions::default()
     };
     for seed in 0..30 {
-        let drawn = Schedule::draw(seed, 20, &options);
-        assert!(drawn.events.iter().all(|event| event.part_of != Some(Kind::Crash)));
-        assert!(drawn.events.iter().any(|event| matches!(event.action, Action::Freeze(_))));
+        let schedule = Schedule::draw(seed, 20, &options);
+        assert!(schedule.events.iter().all(|event| event.part_of != Some(Kind::Crash)));
+        assert!(schedule.events.iter().any(|event| matches!(event.action, Action::Freeze(_))));
     }
 }

@@ -1,11 +1,12 @@
-//! Scenario files: those that are committed hold, and mistakes are named.
+//! Tests that the committed scenarios pass, and that errors in scenario files are located.
 
 use orbweave_simnet::{Report, Run, Schedule};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// They take minutes; run by hand: `simnet run simnet/scenarios/lan-300-failover.toml`.
-const LONG: &[&str] = &[
+/// Scenarios that take minutes. Run them manually, for example with
+/// `simnet run simnet/scenarios/lan-300-failover.toml`.
+const SLOW_SCENARIOS: &[&str] = &[
     "c2m-610.toml",
     "c2m.toml",
     "lan-300-failover.toml",
@@ -26,12 +27,12 @@ const LONG: &[&str] = &[
     "zone-lost.toml",
 ];
 
-fn folder() -> PathBuf {
+fn scenarios_dir() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("scenarios")
 }
 
-fn files(folder: &Path) -> Vec<PathBuf> {
-    let entries = std::fs::read_dir(folder).expect("a folder of scenarios");
+fn scenario_files(dir: &Path) -> Vec<PathBuf> {
+    let entries = std::fs::read_dir(dir).expect("the scenario directory is readable");
     let mut files: Vec<PathBuf> = entries.map(|entry| entry.expect("an entry").path()).collect();
     files.retain(|path| path.extension().is_some_and(|e| e == "toml"));
     files.sort();
@@ -43,7 +44,7 @@ fn read(path: &Path) -> Schedule {
     let text = std::fs::read_to_string(path).expect("a scenario");
     let mut schedule = Schedule::parse(&text).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
     if let Some(matrix) = schedule.links.matrix.clone() {
-        let measured = path.parent().expect("a folder").join(matrix);
+        let measured = path.parent().expect("the scenario has a parent directory").join(matrix);
         let measured = std::fs::read_to_string(measured).expect("measured round trips");
         schedule.links.read_matrix(&measured).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
         let sites =
@@ -51,8 +52,8 @@ fn read(path: &Path) -> Schedule {
         let last = sites.max().unwrap_or(0) as usize;
         assert!(schedule.links.round_trip_us.len() >= (last + 1).pow(2), "{}: too few sites", path.display());
     }
-    let folder = path.parent().expect("a folder");
-    let load = |name: &str| std::fs::read_to_string(folder.join(name)).map_err(|e| format!("{name}: {e}"));
+    let dir = path.parent().expect("the scenario has a parent directory");
+    let load = |name: &str| std::fs::read_to_string(dir.join(name)).map_err(|e| format!("{name}: {e}"));
     schedule.load(load).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
 }
 
@@ -62,8 +63,8 @@ fn run(path: &Path, seed: u64) -> Report {
     Run::of(schedule, seed).execute()
 }
 
-/// Runs scenarios side by side, one on each processor; each has to hold.
-fn all_hold(paths: &[PathBuf]) {
+/// Runs scenarios in parallel, one per CPU, and asserts that each passes.
+fn assert_all_pass(paths: &[PathBuf]) {
     let next = AtomicUsize::new(0);
     let work = || {
         while let Some(path) = paths.get(next.fetch_add(1, Ordering::Relaxed)) {
@@ -77,36 +78,43 @@ fn all_hold(paths: &[PathBuf]) {
     });
 }
 
-/// With another seed `.ci/night` runs them.
+/// `.ci/night` also runs these scenarios with another seed.
 #[test]
-fn every_scenario_that_is_committed_holds() {
-    let is_long = |path: &PathBuf| path.file_name().is_some_and(|name| LONG.iter().any(|long| name == *long));
-    let (long, short): (Vec<PathBuf>, Vec<PathBuf>) = files(&folder()).into_iter().partition(is_long);
+fn every_committed_scenario_passes() {
+    let is_long =
+        |path: &PathBuf| path.file_name().is_some_and(|name| SLOW_SCENARIOS.iter().any(|long| name == *long));
+    let (long, short): (Vec<PathBuf>, Vec<PathBuf>) =
+        scenario_files(&scenarios_dir()).into_iter().partition(is_long);
     long.iter().for_each(|path| drop(read(path)));
-    all_hold(&short);
+    assert_all_pass(&short);
 }
 
 #[test]
-fn what_the_swarm_once_found_stays_mended() {
-    all_hold(&files(&folder().join("regressions")));
+fn regression_scenarios_pass() {
+    assert_all_pass(&scenario_files(&scenarios_dir().join("regressions")));
 }
 
 #[test]
-fn a_mistake_in_a_scenario_is_named_by_line_and_field() {
-    let error = |text: &str| Schedule::parse(text).expect_err("a mistake").to_string();
+fn scenario_errors_report_line_and_field() {
+    let error = |text: &str| Schedule::parse(text).expect_err("the scenario is invalid").to_string();
     let unknown = error("name = \"x\"\n\n[[hosts]]\nname = \"node\"\ncuont = 5\n");
     assert!(unknown.contains("line 5") && unknown.contains("cuont"), "{unknown}");
     let wrong = error("name = \"x\"\n[[hosts]]\nname = \"node\"\ncount = \"five\"\n");
     assert!(wrong.contains("line 4") && wrong.contains("count"), "{wrong}");
-    let nobody = error(
+    let unknown_host = error(
         "name = \"x\"\n[[hosts]]\nname = \"a\"\n[[event]]\nat-ms = 1\ndo = { crash = [\"a\"] }\n\n[[event]]\nat-ms = 2\ndo = { crash = [\"b\"] }\n",
     );
-    assert!(nobody.contains("line 8") && nobody.contains("event.do") && nobody.contains("\"b\""), "{nobody}");
+    assert!(
+        unknown_host.contains("line 8")
+            && unknown_host.contains("event.do")
+            && unknown_host.contains("\"b\""),
+        "{unknown_host}"
+    );
     let action =
         error("name = \"x\"\n[[hosts]]\nname = \"a\"\n[[event]]\nat-ms = 1\ndo = { crush = [\"a\"] }\n");
     assert!(action.contains("line 6") && action.contains("crush"), "{action}");
-    let twice = error("name = \"x\"\n[[hosts]]\nname = \"a\"\n[[hosts]]\nname = \"a\"\n");
-    assert!(twice.contains("line 4") && twice.contains("hosts.name"), "{twice}");
+    let duplicate = error("name = \"x\"\n[[hosts]]\nname = \"a\"\n[[hosts]]\nname = \"a\"\n");
+    assert!(duplicate.contains("line 4") && duplicate.contains("hosts.name"), "{duplicate}");
 }
 
 #[test]
@@ -116,9 +124,9 @@ fn an_expectation_that_does_not_hold_is_a_violation() {
     assert_eq!(report.failure(), Some("expectation"), "{report:#?}");
 }
 
-/// Two nodes are apart for two minutes, and 50 of 200 records change on each side: so
-/// large a share that comparing ranges costs half as much as the records.
-fn reunion(round_trips: u32) -> Report {
+/// Runs two nodes that are partitioned for two minutes, while 50 of 200 records change on each side. With so
+/// many changes, comparing ranges costs half as much as sending the records.
+fn run_partition_scenario(round_trips: u32) -> Report {
     let change = |from_ms: u32, first: u32, node: &str| {
         format!(
             "[[repeat]]\nfrom-ms = {from_ms}\nevery-ms = 1_000\ntimes = 50\nfirst = {first}\ndo = {{ deploy = {{ workload = \"app-{{n}}\", node = \"{node}\", replicas = 0, variable = 1 }} }}\n"
@@ -133,8 +141,8 @@ fn reunion(round_trips: u32) -> Report {
 }
 
 #[test]
-fn what_a_partition_cost_to_overcome_is_measured_and_may_be_expected() {
-    let report = reunion(4);
+fn reconvergence_cost_is_measured_and_checked() {
+    let report = run_partition_scenario(4);
     assert_eq!(report.failure(), None, "{report:#?}");
     let [reunion] = &report.reunions[..] else { panic!("{:?}", report.reunions) };
     assert!((100..=104).contains(&reunion.differing), "{reunion:?}");
@@ -145,12 +153,12 @@ fn what_a_partition_cost_to_overcome_is_measured_and_may_be_expected() {
 }
 
 #[test]
-fn a_reconciliation_that_takes_more_than_is_expected_is_a_violation() {
-    assert_eq!(reunion(1).failure(), Some("expectation"));
+fn reconciliation_with_too_many_round_trips_is_a_violation() {
+    assert_eq!(run_partition_scenario(1).failure(), Some("expectation"));
 }
 
 #[test]
-fn what_is_expected_at_the_moment_of_an_event_is_expected_before_it() {
+fn expectation_is_checked_before_an_event_at_the_same_time() {
     let text = "name = \"x\"\n[[hosts]]\nname = \"node\"\ncount = 3\n[[event]]\nat-ms = 9_000\ndo = { crash = [\"node-2\"] }\n[[expect]]\nat-ms = 9_000\nthat = \"members-agree\"\n[[expect]]\nat-ms = 9_001\nthat = \"members-agree\"\n";
     let report = Run::of(Schedule::parse(text).expect("a scenario"), 1).execute();
     let at: Vec<u64> = report.violations.iter().map(|violation| violation.at_ms).collect();
@@ -187,22 +195,22 @@ that = { placed = { workload = "app-1", replicas = 2 } }
 "#;
 
 #[test]
-fn islands_stand_side_by_side_and_each_comes_to_rest_by_itself() {
+fn islands_converge_independently() {
     let run = |text: &str| {
-        let began = std::cell::Cell::new(0.0);
+        let now_s = std::cell::Cell::new(0.0);
         let clock = move || {
-            began.set(began.get() + 2.0);
-            began.get()
+            now_s.set(now_s.get() + 2.0);
+            now_s.get()
         };
         Run::of(Schedule::parse(text).expect("a scenario"), 1).timed_by(std::rc::Rc::new(clock)).execute()
     };
     let report = run(TWO_ISLANDS);
     assert_eq!(report.failure(), None, "{report:#?}\n{}", report.story);
-    // The clock is read at the beginning, at both ends of the window, and at the end.
+    // The clock is read at the start, at both ends of the window, and at the end.
     let window = report.measured.expect("a window");
     assert_eq!((window.virtual_s, window.wall_s, window.speed, report.wall_s), (10.0, 2.0, 5.0, 6.0));
     assert!(window.events > 0 && window.events < report.events && window.bytes_per_node_s.land > 0);
-    // The same hosts on one island see one another.
+    // On a single island, the same hosts communicate with one another.
     let together = run(&TWO_ISLANDS.replace("islands = 2\n", ""));
     assert_eq!(together.failure(), None, "{together:#?}\n{}", together.story);
     assert!(together.bytes_per_node_s.land > report.bytes_per_node_s.land);
@@ -210,7 +218,7 @@ fn islands_stand_side_by_side_and_each_comes_to_rest_by_itself() {
 }
 
 #[test]
-fn a_run_that_nobody_watches_is_the_same_run() {
+fn disabling_checkers_does_not_change_the_trace() {
     let watched = Run::of(Schedule::parse(TWO_ISLANDS).expect("a scenario"), 2).execute();
     let text = TWO_ISLANDS.replace("measured =", "watched = false\nmeasured =");
     let unwatched = Run::of(Schedule::parse(&text).expect("a scenario"), 2).execute();

@@ -1,10 +1,12 @@
-//! Transfers as a state machine over compare-and-swap, since nothing is atomic over two accounts.
+//! Implements transfers as a state machine on compare-and-swap, because two accounts cannot be updated
+//! atomically.
 //!
-//! A transfer is recorded, then taken from one account, then given to the other. Whoever asks for it, or
-//! reads an account that it touched, takes the steps that are left: [`Ledger::finish`].
+//! A transfer is recorded, then debited from one account, then credited to the other. Any request that
+//! submits the transfer, or reads an account that it has touched, performs the remaining steps: see
+//! [`Ledger::finish`].
 //!
-//! No step is done twice, because an account is changed together with an [`Entry`] that names the transfer,
-//! and keeps the entry until the transfer has ended. See [`Ledger::enter`].
+//! No step is applied twice, because each update of an account adds an [`Entry`] for the transfer, which
+//! stays until the transfer has finished. See [`Ledger::enter`].
 
 use crate::records::{Account, Entry, State, Transfer};
 use imported::wasi::keyvalue::atomics::{self, Cas, CasError};
@@ -26,17 +28,17 @@ mod imported {
     });
 }
 
-/// Keys that are read at once.
+/// Maximum number of keys in one batch read.
 const KEYS_AT_ONCE: usize = 100;
 
 pub enum Error {
-    /// The request makes no sense. Nothing was done.
+    /// The request is invalid. Nothing was changed.
     Invalid(&'static str),
-    /// There is no such thing. Nothing was done.
+    /// The account, transfer or route does not exist. Nothing was changed.
     Unknown(&'static str),
-    /// The name stands for something else already. Nothing was done.
+    /// A different account or transfer already has this name. Nothing was changed.
     Conflict(&'static str),
-    /// A store did not answer: the request may have been done, also in part, and repeating it does the rest.
+    /// A store operation failed. The request may have been applied fully or in part; retrying completes it.
     Store(String),
 }
 
@@ -82,7 +84,7 @@ impl Ledger {
         Ok(Self { accounts: store::open("accounts")?, transfers: store::open("transfers")? })
     }
 
-    /// Opens an account, unless it was opened in the same way.
+    /// Opens an account. Succeeds without changes if the account exists with the same opening balance.
     pub fn open_account(&self, name: &str, balance: u64) -> Result<Account, Error> {
         let cas = Cas::new(&self.accounts, name)?;
         if cas.current()?.is_none() {
@@ -95,7 +97,7 @@ impl Ledger {
         if account.opened_with == balance { Ok(account) } else { Err(Error::Conflict("account")) }
     }
 
-    /// An account, after the transfers that were under way there.
+    /// Returns an account after finishing its pending transfers.
     pub fn account(&self, name: &str) -> Result<Account, Error> {
         let account = self.read_account(name)?;
         if account.entries.is_empty() {
@@ -105,7 +107,8 @@ impl Ledger {
         self.read_account(name)
     }
 
-    /// All accounts by name, each as [`Ledger::account`] gives it.
+    /// Returns all accounts sorted by name, after finishing their pending transfers as [`Ledger::account`]
+    /// does.
     pub fn accounts(&self) -> Result<Vec<(String, Account)>, Error> {
         let (mut names, mut cursor) = (Vec::new(), None);
         loop {
@@ -142,7 +145,8 @@ impl Ledger {
         if is_same { Ok(finished) } else { Err(Error::Conflict("transfer")) }
     }
 
-    /// Takes the steps of a recorded transfer that are left, whichever replica took the others.
+    /// Performs the remaining steps of a recorded transfer, regardless of which replica performed the earlier
+    /// ones.
     fn finish(&self, id: &str) -> Result<Transfer, Error> {
         loop {
             let cas = Cas::new(&self.transfers, id)?;
@@ -161,7 +165,7 @@ impl Ledger {
                 (Some(true), State::Recorded) => State::Taken,
                 (Some(true), _) => State::Done,
             };
-            // Where another replica was faster, the next round sees how far it is.
+            // If another replica won the race, the next iteration sees its progress.
             swap(cas, &Transfer { state, ..transfer })?;
         }
     }
@@ -170,11 +174,11 @@ impl Ledger {
         account.entries.iter().try_for_each(|entry| self.finish(&entry.transfer).map(drop))
     }
 
-    /// Changes an account for a transfer in this state, once, and says whether there was enough money. None
-    /// if the transfer has gone on meanwhile.
+    /// Applies `change` to an account exactly once for transfer `id` in `state`, and returns whether the
+    /// funds were sufficient. Returns `None` if the transfer has already left `state`.
     ///
-    /// The account is read before the transfer. If it has no entry then, and the transfer is still in this
-    /// state, the change was not made before; and the swap fails if it is made in between.
+    /// The account is read before the transfer. If the account has no entry and the transfer is still in
+    /// `state`, the change has not been applied yet. If it is applied concurrently, the swap fails.
     fn enter(
         &self,
         name: &str,
@@ -231,7 +235,8 @@ impl Ledger {
     }
 }
 
-/// Replaces a value if nobody else did; otherwise a handle to the one that is there now.
+/// Attempts a compare-and-swap. Returns `None` on success, or a handle to the current value if another writer
+/// changed it.
 fn swap(cas: Cas, value: &impl ToString) -> Result<Option<Cas>, Error> {
     match atomics::swap(cas, value.to_string().as_bytes()) {
         Ok(()) => Ok(None),

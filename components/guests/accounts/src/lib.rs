@@ -1,14 +1,14 @@
-//! Accounts whose money is neither made nor lost, whichever replica dies.
+//! An account service that never creates or loses money, even if a replica crashes.
 //!
-//! | request | does |
+//! | request | effect |
 //! |---|---|
 //! | `PUT /accounts/NAME?balance=100` | opens an account |
-//! | `GET /accounts/NAME`, `GET /accounts` | its balance; all of them with their sum |
-//! | `PUT /transfers/ID?from=NAME&to=NAME&amount=5` | transfers an amount, once for each id |
-//! | `GET /transfers/ID` | what became of a transfer |
+//! | `GET /accounts/NAME`, `GET /accounts` | returns one balance, or all balances and their sum |
+//! | `PUT /transfers/ID?from=NAME&to=NAME&amount=5` | transfers an amount, once per ID |
+//! | `GET /transfers/ID` | returns the state of a transfer |
 //!
-//! Every request may be repeated, and must be after a 5xx, which leaves open whether it was done.
-//! [`ledger`] says how a transfer survives the replica that began it.
+//! All requests are idempotent. A request must be retried after a 5xx, because it may or may not have taken
+//! effect. [`ledger`] explains how a transfer survives a crash of the replica that started it.
 
 mod ledger;
 mod records;
@@ -17,8 +17,8 @@ use ledger::{Error, Ledger};
 use records::{Account, State, Transfer};
 use serve::{Guest, IncomingRequest, Method, ResponseOutparam};
 
-/// An account opens with this much at most, and a transfer moves no more: all that a store can hold then
-/// adds up to less than a `u64`.
+/// Maximum opening balance and transfer amount. It ensures that the sum of all balances that a store can hold
+/// fits in a `u64`.
 const AMOUNT_MAX: u64 = 1_000_000_000_000;
 const NAME_BYTES_MAX: usize = 64;
 

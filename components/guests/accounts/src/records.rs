@@ -1,8 +1,9 @@
-//! What the stores hold, as text: words with a space between them.
+//! The records in the stores, encoded as space-separated text.
 
 use std::fmt;
 
-/// How far a transfer is. It goes from `Recorded` to `Refused`, or over `Taken` to `Done`, and never back.
+/// The progress of a transfer. It moves from `Recorded` to `Refused`, or through `Taken` to `Done`, and never
+/// back.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum State {
     Recorded,
@@ -57,22 +58,23 @@ impl Transfer {
     }
 }
 
-/// A transfer that an account has taken part in.
+/// An account's record that it has processed a transfer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Entry {
     pub transfer: String,
-    /// False where there was too little money.
+    /// Whether money was moved. False if the funds were insufficient.
     pub is_moved: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Account {
-    /// How often it was written. Without it, a balance that came back to an earlier one would pass for unchanged.
+    /// Number of writes. Without it, a balance that returned to an earlier value would appear unchanged (the
+    /// ABA problem).
     pub version: u64,
     pub balance: u64,
-    /// The balance that it was opened with.
+    /// Opening balance.
     pub opened_with: u64,
-    /// Those that may not have ended yet.
+    /// Entries for transfers that may still be in progress.
     pub entries: Vec<Entry>,
 }
 

@@ -1,4 +1,4 @@
-//! Takes and touches memory until the host gives no more, by call and by request.
+//! Allocates and touches memory until the host refuses more, on a function call or an HTTP request.
 
 use serve::{IncomingRequest, ResponseOutparam};
 
@@ -16,7 +16,7 @@ wit_bindgen::generate!({
     world: "orbweave:examples/behaving",
 });
 
-/// What is taken at a time.
+/// Size of each allocation.
 const PIECE_BYTES: usize = 1 << 20;
 
 struct AllocateWithoutEnd;

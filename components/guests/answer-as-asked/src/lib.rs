@@ -1,19 +1,19 @@
-//! Answers in the way that the query says, right and wrong ones:
+//! Responds as the query string specifies, either correctly or incorrectly:
 //!
-//! | query | |
+//! | query | effect |
 //! |---|---|
-//! | `status=304` | another status than 200 |
-//! | `bytes=5000000` | a body of so many `x` in the place of method and path |
-//! | `chunked` | no `content-length`; otherwise it says how long the answer to GET is |
-//! | `body=first` | the response is handed over when its body is written |
-//! | `body=half` | half of the body is written, and it is not finished |
-//! | `body=always` | one for HEAD, 204 and 304 too |
-//! | `read` | the request's body is read first |
-//! | `events=3`, `every=500` | events, so many milliseconds apart, in the place of a body |
-//! | `type=text/plain` | another `content-type` |
-//! | `then=exit0`, `exit1`, `trap`, `spin` | how the guest ends, in the place of returning |
+//! | `status=304` | uses this status instead of 200 |
+//! | `bytes=5000000` | sends this many `x` bytes instead of the method and path |
+//! | `chunked` | omits `content-length`, which is otherwise the length of the response to GET |
+//! | `body=first` | writes the body before passing the response to the host |
+//! | `body=half` | writes half of the body and does not finish it |
+//! | `body=always` | sends a body even for HEAD, 204 and 304 |
+//! | `read` | reads the request body first |
+//! | `events=3`, `every=500` | sends server-sent events as the body, this many milliseconds apart |
+//! | `type=text/plain` | sets the `content-type` |
+//! | `then=exit0`, `exit1`, `trap`, `spin` | exits, traps or loops forever instead of returning |
 //!
-//! Each request is a line on standard output, so that it can be counted.
+//! Prints one line per request to standard output, so that tests can count requests.
 
 use serve::bindings::wasi::clocks::monotonic_clock;
 use serve::bindings::wasi::http::types::{Fields, OutgoingBody, OutgoingResponse};
@@ -34,7 +34,7 @@ wit_bindgen::generate!({
 });
 
 const NANOS_PER_MILLI: u64 = 1_000_000;
-/// `blocking-write-and-flush` takes no more at once.
+/// Maximum number of bytes that `blocking-write-and-flush` accepts per call.
 const PIECE_BYTES: usize = 4096;
 
 struct AnswerAsAsked;
@@ -85,7 +85,7 @@ impl Guest for AnswerAsAsked {
             ResponseOutparam::set(response_out, Ok(response));
             write_body();
         }
-        // What is half written stays open until the guest has ended.
+        // A half-written body stays open until the guest exits.
         let unfinished = if manner == "half" { Some(body) } else { finish(body) };
         match asked("then").as_deref() {
             Some("exit0") => wasi::cli::exit::exit(Ok(())),

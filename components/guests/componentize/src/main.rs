@@ -1,7 +1,8 @@
-//! `componentize MODULE.wasm COMPONENT.wasm`: the step `wasm-tools component new` does, from the
-//! library that it is built on, so that the lock file pins it.
+//! `componentize MODULE.wasm COMPONENT.wasm` converts a module to a component, like
+//! `wasm-tools component new`. It uses the underlying library directly, so that the lock file pins the
+//! version.
 //!
-//! `componentize --hashes FILE…`: BLAKE3 and size of each, the form a release names them in.
+//! `componentize --hashes FILE…` prints the BLAKE3 hash and size of each file, as they appear in a release.
 
 use std::error::Error;
 use std::ffi::OsString;

@@ -1,5 +1,5 @@
-//! Counts its requests in `wasi:keyvalue`, under the key `count`, and answers the new number.
-//! `/now` answers the number as it stands.
+//! Counts requests in `wasi:keyvalue` under the key `count`, and responds with the new count. `/now` returns
+//! the count without incrementing it.
 
 mod imported {
     wit_bindgen::generate!({

@@ -1,4 +1,4 @@
-//! Streams the body of a request back as it arrives; holds one piece at a time.
+//! Streams the request body back as it arrives, buffering one chunk at a time.
 
 use serve::{Guest, IncomingRequest, ResponseOutparam};
 
@@ -13,7 +13,7 @@ impl Guest for EchoBody {
             .unwrap_or("application/octet-stream");
         let mut outgoing = serve::start_response(response_out, 200, content_type, None);
         let Ok(mut incoming) = serve::incoming(&request) else { return };
-        // Returning early leaves the answer unfinished: the receiver sees that it is broken.
+        // Returning early leaves the response unfinished, so the client sees that it is truncated.
         loop {
             match incoming.next() {
                 Ok(Some(piece)) if outgoing.write(&piece).is_ok() => {}

@@ -1,6 +1,7 @@
-//! Fetches the URL that its path names, as `GET /https://example.com/a`, with the request's method and
-//! body, and answers what comes back: the status, the body piece by piece, and where a redirect leads.
-//! `?within=500` at the end is how many milliseconds each step may take. An error is 502 and its name.
+//! Fetches the URL in the request path, as in `GET /https://example.com/a`, with the request's method and
+//! body. Responds with the upstream status and streamed body, or with the target of a redirect. A trailing
+//! `?within=500` sets the timeout of each step in milliseconds. On failure, responds with 502 and the name of
+//! the error.
 
 mod imported {
     wit_bindgen::generate!({
@@ -34,7 +35,7 @@ use serve::bindings::wasi::http::types::{
 use serve::bindings::wasi::io::streams::StreamError;
 use serve::{Guest, IncomingRequest, Method, ResponseOutparam};
 
-/// A read asks for this much at once.
+/// Maximum number of bytes per read.
 const READ_MAX: u64 = 1 << 16;
 const TEXT: &str = "text/plain; charset=utf-8";
 
@@ -81,7 +82,7 @@ fn fetch(request: &IncomingRequest) -> Result<IncomingResponse, ErrorCode> {
     if let Ok(mut incoming) = serve::incoming(request) {
         while let Ok(Some(piece)) = incoming.next() {
             for piece in piece.chunks(4_096) {
-                // Whoever does not read it has an answer already, or none.
+                // A server that stops reading has either responded already or will not respond.
                 if writer.blocking_write_and_flush(piece).is_err() {
                     break;
                 }
@@ -111,7 +112,7 @@ fn pass_on(response: IncomingResponse, response_out: ResponseOutparam) {
         match reader.blocking_read(READ_MAX) {
             Ok(piece) if outgoing.write(&piece).is_ok() => {}
             Err(StreamError::Closed) => return outgoing.finish(),
-            // Not finished: the reader sees that it broke off.
+            // Leave the body unfinished, so that the client sees that it is truncated.
             _ => return,
         }
     }

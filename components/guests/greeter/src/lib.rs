@@ -1,4 +1,4 @@
-//! A custom interface, `orbweave:examples/greeter`, that imports nothing.
+//! Implements the custom interface `orbweave:examples/greeter`, without any imports.
 
 wit_bindgen::generate!({
     path: [
@@ -16,9 +16,9 @@ wit_bindgen::generate!({
 
 use exports::orbweave::examples::greeter::{Greeting, Guest, Manner, Refusal, Visitor};
 
-/// A longer name is refused.
+/// Maximum length of a visitor's name.
 const NAME_BYTES_MAX: usize = 64;
-/// Below this age the manner is casual.
+/// Visitors below this age get a casual greeting.
 const ADULT_YEARS: u8 = 18;
 
 const HELLO: [(&str, &str); 5] =

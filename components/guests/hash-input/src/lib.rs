@@ -1,5 +1,5 @@
-//! A command that writes the SHA-256 of its standard input, in hexadecimal, to standard output.
-//! For tests it has arguments: `fail`, `spin` and `env NAME`.
+//! A command that writes the SHA-256 of its standard input, in hexadecimal, to standard output. For tests, it
+//! accepts the arguments `fail`, `spin` and `env NAME`.
 
 use std::fmt::Write;
 
@@ -20,10 +20,10 @@ wit_bindgen::generate!({
     generate_all,
 });
 
-/// A read asks for this much at once.
+/// Maximum number of bytes per read.
 const READ_MAX: u64 = 1 << 16;
 
-/// A call writes at most this much at once: the bound of `blocking-write-and-flush`.
+/// Maximum number of bytes that `blocking-write-and-flush` accepts per call.
 const WRITE_MAX: usize = 4096;
 
 struct HashInput;
@@ -66,7 +66,7 @@ fn hash_of_input() -> Result<String, ()> {
     }))
 }
 
-/// An error if it is not set.
+/// Returns the value of an environment variable, or an error if it is not set.
 fn environment_variable(name: &str) -> Result<String, ()> {
     environment::get_environment()
         .into_iter()

@@ -1,4 +1,4 @@
-//! Answers every request with a line of text: `$GREETING` (or "Hello"), then method and path.
+//! Responds to every request with a line of text: `$GREETING` (or "Hello"), then the method and path.
 
 use serve::{Guest, IncomingRequest, ResponseOutparam};
 

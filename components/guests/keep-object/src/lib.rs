@@ -1,6 +1,6 @@
-//! Keeps bodies as objects of the container `objects` of `wasi:blobstore`, each under the path of its request: `PUT` sets
-//! one, `GET` answers it, and `DELETE` removes it. `PUT ?mib=200` keeps so many MiB of its own, and `GET /` lists all
-//! names, a line each. It holds one piece at a time.
+//! Stores request bodies as objects in the `wasi:blobstore` container `objects`, named by the request path.
+//! `PUT` writes an object, `GET` returns it, and `DELETE` removes it. `PUT ?mib=200` stores that many MiB of
+//! generated data, and `GET /` lists all names, one per line. Only one chunk is buffered at a time.
 
 mod imported {
     wit_bindgen::generate!({
@@ -74,7 +74,7 @@ fn give(value: IncomingValue, response_out: ResponseOutparam) {
         Err(why) => return tell(response_out, 503, &why),
     };
     let mut outgoing = serve::start_response(response_out, 200, "application/octet-stream", Some(size));
-    // Returning early leaves the answer unfinished: the receiver sees that it is broken.
+    // Returning early leaves the response unfinished, so the client sees that it is truncated.
     loop {
         match body.blocking_read(PIECE_BYTES) {
             Ok(piece) if outgoing.write(&piece).is_ok() => {}

@@ -1,5 +1,5 @@
-//! Keeps bodies in `wasi:keyvalue`, each under the path of its request: `PUT` sets one, `GET` answers it, and
-//! `DELETE` removes it.
+//! Stores request bodies in `wasi:keyvalue`, with the request path as the key. `PUT` sets a value, `GET`
+//! returns it, and `DELETE` removes it.
 
 mod imported {
     wit_bindgen::generate!({
@@ -16,7 +16,7 @@ mod imported {
 use imported::wasi::keyvalue::store;
 use serve::{Guest, IncomingRequest, Method, ResponseOutparam};
 
-/// The largest body.
+/// Maximum size of a request body.
 const BODY_BYTES_MAX: usize = 512 * 1024;
 
 struct KeepValue;
@@ -36,7 +36,7 @@ fn answer(request: &IncomingRequest) -> Result<Option<Vec<u8>>, (u16, String)> {
     let path = request.path_with_query().unwrap_or_default();
     let key = path.split('?').next().unwrap_or_default();
     let method = request.method();
-    // Before the store is opened: a body that is too long need not be read.
+    // Read the body before opening the store, so that an oversized body is rejected early.
     let body = match method {
         Method::Put => serve::read_body(request, BODY_BYTES_MAX).map_err(|why| (413, why.to_string()))?,
         _ => Vec::new(),

@@ -1,4 +1,4 @@
-//! Writes its argument (the path, of a request) a line to standard output and to standard error.
+//! Writes its argument (or the path of an HTTP request) as a line to both standard output and standard error.
 
 use serve::{IncomingRequest, ResponseOutparam};
 

@@ -1,5 +1,5 @@
-//! Prints each message that it gets on standard output: its id, its topic and its text. It refuses
-//! the text `$REFUSES`, traps at the text `trap`, and repeats a text to whoever wants an answer.
+//! Prints the ID, topic and text of each received message to standard output. Rejects a message whose text
+//! equals `$REFUSES`, traps on the text `trap`, and echoes the text if the sender requests a reply.
 
 mod bindings {
     wit_bindgen::generate!({

@@ -1,10 +1,10 @@
-//! Publishes the body of each request to the topic that the path names, as `POST /orders.new`:
+//! Publishes the body of each request to the topic in its path, as in `POST /orders.new`:
 //!
-//! | query | |
+//! | query | effect |
 //! |---|---|
-//! | | by `wasmcloud:messaging`; answers 202 |
-//! | `urgent` | by `orbweave:mesh`, before other messages; answers 202 and the message's id |
-//! | `ask=5000` | waits so many milliseconds for an answer, and passes it on |
+//! | (none) | publishes through `wasmcloud:messaging`; responds with 202 |
+//! | `urgent` | publishes through `orbweave:mesh`, ahead of other messages; responds with 202 and the message ID |
+//! | `ask=5000` | waits up to this many milliseconds for a reply, and returns it |
 
 mod imported {
     wit_bindgen::generate!({
@@ -24,7 +24,7 @@ use imported::wasmcloud::messaging::consumer;
 use imported::wasmcloud::messaging::types::BrokerMessage;
 use serve::{Guest, IncomingRequest, ResponseOutparam};
 
-/// A longer body is refused here; what a message may hold, the host says.
+/// Maximum size of a request body. The host enforces its own limit on the size of a message.
 const BODY_BYTES_MAX: usize = 4 << 20;
 
 struct PublishRequest;

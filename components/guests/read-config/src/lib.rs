@@ -1,6 +1,6 @@
-//! Answers the value of `wasi:config` that its path names, as `GET /region`, or all of them: each version of
-//! the interface is asked, and a line says what all of them say. Each request is written to the log by
-//! `wasi:logging`.
+//! Responds with the `wasi:config` value for the key in the path, as in `GET /region`, or with all values if
+//! the path is empty. Queries every version of the interface, and returns the result on which they agree.
+//! Logs each request through `wasi:logging`.
 
 mod imported {
     wit_bindgen::generate!({

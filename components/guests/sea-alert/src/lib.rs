@@ -1,15 +1,15 @@
-//! Finds ships, and publishes a short alert about each image that has some to the topic `$ALERTS`
-//! ("alerts" by default), before other messages. A ship is what `sea-watch` finds too, if it is large
-//! and bright.
+//! Detects ships in images. For each image with ships, publishes a short, expedited alert to the topic
+//! `$ALERTS` ("alerts" by default). A ship is a target that `sea-watch` would also find, and that is large
+//! and bright enough.
 //!
-//! It gets images in two ways: `POST /NAME`, which is answered with the alert, and messages, whose
-//! topic ends with the name: `images.NAME`. An alert is one line of JSON:
+//! Images arrive either by `POST /NAME`, which responds with the alert, or as messages whose topic ends with
+//! the name: `images.NAME`. An alert is one line of JSON:
 //!
 //! ```json
 //! {"image":"NAME","width":400,"height":300,"count":2,"boxes":[[10,20,3,2],[70,80,2,2]],"tookMs":45}
 //! ```
 //!
-//! A box is its first column and row, its width and its height; the first 32 are named.
+//! Each box gives its first column, first row, width and height. Only the first 32 boxes are listed.
 
 mod messaging {
     wit_bindgen::generate!({
@@ -31,13 +31,13 @@ use serve::bindings::wasi::clocks::monotonic_clock;
 use serve::{IncomingRequest, Method, ResponseOutparam};
 use std::fmt::Write;
 
-/// A longer image is refused.
+/// Maximum size of an encoded image.
 const IMAGE_BYTES_MAX: usize = 16 << 20;
-/// Boxes in one alert: it is to stay short.
+/// Maximum number of boxes in an alert, to keep alerts short.
 const BOXES_MAX: usize = 32;
-/// A sea without ships raises an alarm on one image of a hundred or so.
+/// False-alarm probability per pixel. About one in a hundred images without ships raises an alarm.
 const PFA: f64 = 1e-7;
-/// What is smaller, in pixels, or darker, of 255, may be foam.
+/// Minimum size (in pixels) and peak brightness (0 to 255) of a ship. Smaller or darker targets may be foam.
 const SHIP_MIN: (u32, f32) = (3, 150.0);
 
 struct SeaAlert;
@@ -61,7 +61,7 @@ impl messaging::exports::wasmcloud::messaging::handler::Guest for SeaAlert {
         match look(name, &message.body) {
             Ok((_, 0)) => Ok(()),
             Ok((alert, _)) => publish(&alert),
-            // It would be no image the next time either.
+            // The image is invalid, so redelivering the message would not help.
             Err(why) => {
                 serve::print_error_line(&format!("{name}: {why}"));
                 Ok(())
@@ -86,7 +86,7 @@ fn publish(alert: &str) -> Result<(), String> {
     messages::publish(&topic, alert.as_bytes(), Urgency::Expedited, None).map(drop)
 }
 
-/// The alert about an image, and how many ships are on it.
+/// Detects ships in an image, and returns the alert and the number of ships.
 fn look(name: &str, image: &[u8]) -> Result<(String, usize), String> {
     if name.is_empty() || !name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte)) {
         return Err(format!("{name:?} names no image: use letters, digits, '-' and '_'"));

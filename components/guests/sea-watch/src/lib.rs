@@ -1,9 +1,10 @@
-//! Bright targets on open water, over HTTP: POST an image, get GeoJSON or boxes of pixels.
+//! An HTTP service that detects bright targets on open water. POST an image to get GeoJSON or bounding boxes
+//! in pixels.
 
 use sea_watch_detect::{DetectError, Settings, detect};
 use serve::{BodyError, Guest, IncomingRequest, Method, ResponseOutparam};
 
-/// A longer image is refused.
+/// Maximum size of an encoded image.
 const IMAGE_BYTES_MAX: usize = 16 << 20;
 const TEXT: &str = "text/plain; charset=utf-8";
 const HELP: &str = "sea-watch finds bright targets on open water. POST a satellite image \

@@ -5,18 +5,18 @@ use crate::bindings::wasi::http::types::{
 };
 use crate::bindings::wasi::io::streams::{InputStream, OutputStream, StreamError};
 
-/// A read asks for this much at once.
+/// Maximum number of bytes per read.
 const READ_MAX: u64 = 1 << 20;
 
-/// Why a body could not be read.
+/// An error from reading a request body.
 #[derive(Debug)]
 pub enum BodyError {
-    /// Longer than the caller allows.
+    /// The body exceeds the caller's size limit.
     TooLarge {
-        /// The bound, in bytes.
+        /// The size limit, in bytes.
         bytes_max: usize,
     },
-    /// The sender went away, or the host refused.
+    /// The client disconnected, or the host rejected the read.
     Broken,
 }
 
@@ -31,15 +31,15 @@ impl fmt::Display for BodyError {
     }
 }
 
-/// A request's body, read piece by piece.
+/// A request body that is read in chunks.
 pub struct Incoming {
-    // Before `_body`: a child resource is dropped before its parent.
+    // Declared before `_body`, because a child resource must be dropped before its parent.
     stream: InputStream,
     _body: IncomingBody,
 }
 
 impl Incoming {
-    /// The next piece; `None` at the end.
+    /// Reads the next chunk, or returns `None` at the end of the body.
     pub fn next(&mut self) -> Result<Option<Vec<u8>>, BodyError> {
         match self.stream.blocking_read(READ_MAX) {
             Ok(bytes) => Ok(Some(bytes)),
@@ -49,14 +49,14 @@ impl Incoming {
     }
 }
 
-/// The body of a request. Can be taken once.
+/// Takes the body of a request for streaming. Can be called only once per request.
 pub fn incoming(request: &IncomingRequest) -> Result<Incoming, BodyError> {
     let body = request.consume().map_err(|()| BodyError::Broken)?;
     let stream = body.stream().map_err(|()| BodyError::Broken)?;
     Ok(Incoming { stream, _body: body })
 }
 
-/// The whole body, of at most `bytes_max` bytes.
+/// Reads the whole request body. Fails if it exceeds `bytes_max` bytes.
 pub fn read_body(request: &IncomingRequest, bytes_max: usize) -> Result<Vec<u8>, BodyError> {
     let announced = request
         .headers()
@@ -78,14 +78,15 @@ pub fn read_body(request: &IncomingRequest, bytes_max: usize) -> Result<Vec<u8>,
     Ok(bytes)
 }
 
-/// An answer's body, written piece by piece.
+/// A response body that is written in chunks.
 pub struct Outgoing {
     stream: OutputStream,
     body: OutgoingBody,
 }
 
 impl Outgoing {
-    /// Writes all of it, waiting as long as the reader is slow. An error means that nobody reads.
+    /// Writes all of `bytes`, blocking while the client is slow. An error means that the client has stopped
+    /// reading.
     pub fn write(&mut self, mut bytes: &[u8]) -> Result<(), StreamError> {
         while !bytes.is_empty() {
             let permitted = usize::try_from(self.stream.check_write()?).unwrap_or(usize::MAX);
@@ -100,16 +101,17 @@ impl Outgoing {
         Ok(())
     }
 
-    /// Ends the body; without it the receiver sees it broken off.
+    /// Finishes the body. Without this call, the client sees a truncated response.
     pub fn finish(self) {
         let _ = self.stream.blocking_flush();
         drop(self.stream);
-        // An error says that the receiver has gone.
+        // An error means that the client has disconnected.
         let _ = OutgoingBody::finish(self.body, None);
     }
 }
 
-/// Begins an answer whose body follows. `length` where it is known beforehand.
+/// Starts a response and returns a writer for its body. `length` is the size of the body, if known in
+/// advance.
 pub fn start_response(
     response_out: ResponseOutparam,
     status: u16,
@@ -129,7 +131,7 @@ pub fn start_response(
     Outgoing { stream, body }
 }
 
-/// Answers with a body that is at hand.
+/// Sends a complete response with the given body.
 pub fn respond(response_out: ResponseOutparam, status: u16, content_type: &str, body: &[u8]) {
     let mut outgoing = start_response(response_out, status, content_type, Some(body.len()));
     if outgoing.write(body).is_ok() {

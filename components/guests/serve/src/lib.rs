@@ -1,5 +1,5 @@
-//! What the HTTP guests have in common: the bindings of `wasi:http` and the few lines each would
-//! repeat. A guest implements [`Guest`] and names its type in [`export!`].
+//! Shared code for the HTTP guests: the `wasi:http` bindings and a few helpers. A guest implements [`Guest`]
+//! and passes its type to [`export!`].
 
 pub mod bindings {
     wit_bindgen::generate!({
@@ -32,7 +32,7 @@ pub use query::query;
 use bindings::wasi::cli::{environment, stderr, stdout};
 use bindings::wasi::io::streams::OutputStream;
 
-/// The value of an environment variable that the workload was given.
+/// Returns the value of one of the workload's environment variables.
 pub fn environment_variable(name: &str) -> Option<String> {
     environment::get_environment()
         .into_iter()
@@ -49,7 +49,7 @@ pub fn print_error_line(line: &str) {
     write_line(&stderr::get_stderr(), line);
 }
 
-/// The method as it stands in the request line.
+/// Returns the method's name as it appears in the request line.
 pub fn method_name(method: &Method) -> &str {
     match method {
         Method::Get => "GET",
@@ -65,12 +65,12 @@ pub fn method_name(method: &Method) -> &str {
     }
 }
 
-/// A call writes at most this much at once: the bound of `blocking-write-and-flush`.
+/// Maximum number of bytes that `blocking-write-and-flush` accepts per call.
 const WRITE_MAX: usize = 4096;
 
 fn write_line(stream: &OutputStream, line: &str) {
     for chunk in format!("{line}\n").as_bytes().chunks(WRITE_MAX) {
-        // Nobody to tell: the stream for telling is the one that failed.
+        // Ignore errors: they could only be reported on the stream that failed.
         let _ = stream.blocking_write_and_flush(chunk);
     }
 }

@@ -1,5 +1,5 @@
-/// The value of `name` in a path with a query (`/a?name=value&…`), percent-decoded.
-/// A name without `=` has the empty value.
+/// Returns the percent-decoded value of the query parameter `name` (`/a?name=value&…`). A parameter without
+/// `=` has an empty value.
 pub fn query(path_with_query: &str, name: &str) -> Option<String> {
     let (_, query) = path_with_query.split_once('?')?;
     query.split('&').find_map(|pair| {

@@ -1,4 +1,4 @@
-//! Answers with the request as the guest sees it: method and URI, then a header a line.
+//! Responds with the request as the guest sees it: the method and URI, then one header per line.
 
 use serve::bindings::wasi::http::types::Scheme;
 use serve::{Guest, IncomingRequest, ResponseOutparam};

@@ -1,4 +1,4 @@
-//! Waits `?ms=…` milliseconds by the clock of the host, then answers.
+//! Sleeps for `?ms=…` milliseconds on the host's clock, then responds.
 
 use serve::bindings::wasi::clocks::monotonic_clock;
 use serve::{Guest, IncomingRequest, ResponseOutparam};

@@ -1,4 +1,4 @@
-//! Loops for ever, by call and by request.
+//! Loops forever on a function call or an HTTP request.
 
 use serve::{IncomingRequest, ResponseOutparam};
 

@@ -1,4 +1,4 @@
-//! Traps, by call and by request.
+//! Traps on a function call or an HTTP request.
 
 use serve::{IncomingRequest, ResponseOutparam};
 

@@ -1,5 +1,5 @@
-//! Greets whoever the path names. It knows no greeting itself: it imports
-//! `orbweave:examples/greeter`, which another workload answers.
+//! Greets the name in the request path. The greeting comes from the import `orbweave:examples/greeter`, which
+//! another workload provides.
 
 mod imported {
     wit_bindgen::generate!({

@@ -1,5 +1,5 @@
-//! `cargo run --release -p sea-watch-detect --example measure -- IMAGE [PFA]`: what the detector
-//! makes of an image, and how long it takes.
+//! Prints the detector's results and run time for an image: `cargo run --release -p sea-watch-detect
+//! --example measure -- IMAGE [PFA]`.
 
 use std::time::Instant;
 
@@ -38,12 +38,12 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         );
     }
     const RUNS: u32 = 50;
-    #[allow(clippy::disallowed_methods, reason = "a measurement by hand, outside any core")]
-    let begin = Instant::now();
+    #[allow(clippy::disallowed_methods, reason = "a manual benchmark, outside any sans-IO core")]
+    let start = Instant::now();
     for _ in 0..RUNS {
         std::hint::black_box(detect(&image, &settings)?);
     }
-    eprintln!("{:?} an image", begin.elapsed() / RUNS);
+    eprintln!("{:?} per image", start.elapsed() / RUNS);
     println!("{}", report.json());
     Ok(())
 }

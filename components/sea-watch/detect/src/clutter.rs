@@ -3,13 +3,13 @@ use std::ops::{Range, RangeInclusive};
 use crate::mask::Mask;
 use crate::{Raster, Settings};
 
-/// The test statistic of every pixel of open water.
+/// The test statistics of all open-water pixels.
 pub(crate) struct Scores {
     pub(crate) width: usize,
     pub(crate) height: usize,
-    /// Which pixels were tested: row × width + column, ascending.
+    /// Indices (row × width + column) of the tested pixels, in ascending order.
     pub(crate) pixels: Vec<u32>,
-    /// The statistic of each.
+    /// Test statistic of each entry in `pixels`.
     pub(crate) values: Vec<f32>,
 }
 
@@ -18,7 +18,7 @@ impl Scores {
         self.pixels.iter().zip(&self.values).map(|(&pixel, &score)| (pixel as usize, score))
     }
 
-    /// Where the score of a pixel stands, if it was tested.
+    /// Returns the index of a pixel's score in `values`, or `None` if the pixel was not tested.
     pub(crate) fn position(&self, column: usize, row: usize) -> Option<usize> {
         if column >= self.width || row >= self.height {
             return None;
@@ -28,39 +28,39 @@ impl Scores {
     }
 }
 
-/// Side of a tile, in pixels, whose median is the first guess at the water's brightness.
-const TILE: usize = 16;
-/// A tile with fewer clear pixels has no say.
+/// Side length of a tile, in pixels. A tile's median is the initial estimate of the water's brightness.
+const TILE_SIDE: usize = 16;
+/// Minimum number of clear-water pixels in a tile. Tiles with fewer are ignored.
 const TILE_PIXELS_MIN: usize = 16;
-/// Cells further from the median than so many deviations are censored.
+/// Distance from the median, in standard deviations, beyond which cells are censored.
 const CENSOR_DEVIATIONS: f32 = 4.0;
-/// The quarter of a normal distribution lies so many deviations below its median.
+/// Distance from the median to the lower quartile of a normal distribution, in standard deviations.
 const QUARTILE_DEVIATIONS: f32 = 0.6745;
-/// The variance that rounding to whole numbers adds to the sum of three bands.
+/// Variance that rounding to integers adds to the sum of three bands.
 const ROUNDING_VARIANCE: f32 = 3.0 / 12.0;
-/// Of this part of the training cells, at least one in so many must be clear water.
-const TRAINING_PART_MIN: usize = 2;
+/// A pixel is tested only if at least one in this many of its training cells is clear water.
+const TRAINING_CELLS_DIVISOR: usize = 2;
 
-pub(crate) fn scores(raster: &Raster, mask: &Mask, settings: &Settings) -> Scores {
+pub(crate) fn compute_scores(raster: &Raster, mask: &Mask, settings: &Settings) -> Scores {
     let (width, height) = (raster.width(), raster.height());
-    let cells = kept_cells(raster, mask);
-    let mut outer = Band::new(&cells, settings.training);
-    let mut inner = Band::new(&cells, settings.guard);
+    let cells = uncensored_cells(raster, mask);
+    let mut outer = SlidingWindow::new(&cells, settings.training);
+    let mut inner = SlidingWindow::new(&cells, settings.guard);
     let side = |radius: usize| (2 * radius + 1).pow(2);
-    let cells_min = (side(settings.training) - side(settings.guard)) / TRAINING_PART_MIN;
+    let cells_min = (side(settings.training) - side(settings.guard)) / TRAINING_CELLS_DIVISOR;
     let mut scores = Scores { width, height, pixels: Vec::new(), values: Vec::new() };
-    for (row, barred) in mask.barred.chunks_exact(width).enumerate() {
+    for (row, excluded) in mask.excluded.chunks_exact(width).enumerate() {
         outer.centre_on(row);
         inner.centre_on(row);
-        let Some(open) = extent(barred, |barred| !barred) else { continue };
+        let Some(open) = extent(excluded, |excluded| !excluded) else { continue };
         outer.accumulate(&open);
         inner.accumulate(&open);
         for column in open {
-            if barred[column] {
+            if excluded[column] {
                 continue;
             }
             let ring = outer.window(column).minus(inner.window(column));
-            if ring.cells() as usize >= cells_min {
+            if ring.cell_count() as usize >= cells_min {
                 let pixel = row * width + column;
                 scores.pixels.push(pixel as u32);
                 scores.values.push(ring.score(f32::from(raster.brightness()[pixel])));
@@ -70,45 +70,48 @@ pub(crate) fn scores(raster: &Raster, mask: &Mask, settings: &Settings) -> Score
     scores
 }
 
-/// From the first to behind the last that counts.
-fn extent<T: Copy>(row: &[T], counts: impl Fn(T) -> bool) -> Option<Range<usize>> {
-    let begin = row.iter().position(|&cell| counts(cell))?;
-    let end = row.iter().rposition(|&cell| counts(cell))? + 1;
-    Some(begin..end)
+/// Returns the range from the first to the last cell for which `predicate` holds.
+fn extent<T: Copy>(row: &[T], predicate: impl Fn(T) -> bool) -> Option<Range<usize>> {
+    let start = row.iter().position(|&cell| predicate(cell))?;
+    let end = row.iter().rposition(|&cell| predicate(cell))? + 1;
+    Some(start..end)
 }
 
-/// The cells that clutter is measured on.
-struct Cells {
+/// The cells from which clutter is estimated.
+struct ClutterCells {
     width: usize,
-    /// The brightness of every clear cell that is not censored, and 0 for the others.
-    kept: Vec<u16>,
-    /// The columns of each row outside which nothing is kept.
+    /// Brightness of each uncensored clear-water cell; 0 for all other cells.
+    brightness: Vec<u16>,
+    /// For each row, a column range that contains all of its non-zero cells.
     extents: Vec<Range<usize>>,
 }
 
-fn kept_cells(raster: &Raster, mask: &Mask) -> Cells {
+fn uncensored_cells(raster: &Raster, mask: &Mask) -> ClutterCells {
     let (width, height) = (raster.width(), raster.height());
-    let mut cells =
-        Cells { width, kept: vec![0; raster.brightness().len()], extents: vec![width..0; height] };
-    let mut tile = Vec::with_capacity(TILE * TILE);
-    for top in (0..height).step_by(TILE) {
-        for left in (0..width).step_by(TILE) {
-            let right = (left + TILE).min(width);
-            let rows = top..(top + TILE).min(height);
+    let mut cells = ClutterCells {
+        width,
+        brightness: vec![0; raster.brightness().len()],
+        extents: vec![width..0; height],
+    };
+    let mut tile = Vec::with_capacity(TILE_SIDE * TILE_SIDE);
+    for top in (0..height).step_by(TILE_SIDE) {
+        for left in (0..width).step_by(TILE_SIDE) {
+            let right = (left + TILE_SIDE).min(width);
+            let rows = top..(top + TILE_SIDE).min(height);
             tile.clear();
             for row in rows.clone().map(|row| row * width) {
                 let bright = raster.brightness()[row + left..row + right].iter();
-                let clear = mask.clear[row + left..row + right].iter();
+                let clear = mask.clear_water[row + left..row + right].iter();
                 tile.extend(bright.zip(clear).filter_map(|(&cell, &clear)| clear.then_some(cell)));
             }
-            let Some(range) = plausible(&mut tile) else { continue };
+            let Some(range) = plausible_range(&mut tile) else { continue };
             for row in rows {
                 let extent = &mut cells.extents[row];
                 *extent = extent.start.min(left)..extent.end.max(right);
                 let row = row * width + left..row * width + right;
                 let bright = raster.brightness()[row.clone()].iter();
-                let clear = mask.clear[row.clone()].iter();
-                for ((kept, &cell), &clear) in cells.kept[row].iter_mut().zip(bright).zip(clear) {
+                let clear = mask.clear_water[row.clone()].iter();
+                for ((kept, &cell), &clear) in cells.brightness[row].iter_mut().zip(bright).zip(clear) {
                     *kept = if clear && range.contains(&cell) { cell } else { 0 };
                 }
             }
@@ -117,9 +120,9 @@ fn kept_cells(raster: &Raster, mask: &Mask) -> Cells {
     cells
 }
 
-/// The range outside which a tile's cells are censored: about its median, by its lower quartile,
-/// since bright debris has moved the upper one.
-fn plausible(tile: &mut [u16]) -> Option<RangeInclusive<u16>> {
+/// Returns the brightness range outside which a tile's cells are censored. The range is centred on the
+/// median. Its width is derived from the lower quartile, because bright debris shifts the upper one.
+fn plausible_range(tile: &mut [u16]) -> Option<RangeInclusive<u16>> {
     if tile.len() < TILE_PIXELS_MIN {
         return None;
     }
@@ -129,14 +132,14 @@ fn plausible(tile: &mut [u16]) -> Option<RangeInclusive<u16>> {
     let (_, &mut quartile, _) = below.select_nth_unstable(quarter);
     let median = f32::from(median);
     let deviation = ((median - f32::from(quartile)) / QUARTILE_DEVIATIONS).max(1.0);
-    let reach = CENSOR_DEVIATIONS * deviation + 1.0;
+    let half_width = CENSOR_DEVIATIONS * deviation + 1.0;
     // Casts from a float saturate.
-    Some((median - reach) as u16..=(median + reach) as u16)
+    Some((median - half_width) as u16..=(median + half_width) as u16)
 }
 
-/// Count, sum and sum of squares of cells, in the bits of one number, so that one addition serves
-/// all three: sums of at most 31 × 31 cells of at most 765 take 20 bits, the count 10, the squares
-/// 30. Running totals wrap; the difference over a window does not.
+/// The count, sum and sum of squares of a set of cells, packed into one integer so that a single addition
+/// updates all three. For up to 31 × 31 cells of at most 765 each, the sum takes 20 bits, the count 10 and
+/// the squares 30. Running totals may wrap, but the difference over a window is exact.
 #[derive(Clone, Copy, Default)]
 struct Moments(u64);
 
@@ -144,8 +147,8 @@ const COUNT_SHIFT: u32 = 20;
 const SQUARES_SHIFT: u32 = 32;
 
 impl Moments {
-    /// Of one cell; 0 is none.
-    fn of(cell: u16) -> Self {
+    /// Returns the moments of a single cell. A cell with the value 0 is not counted.
+    fn from_cell(cell: u16) -> Self {
         let cell = u64::from(cell);
         Self(((cell * cell) << SQUARES_SHIFT) | (u64::from(cell != 0) << COUNT_SHIFT) | cell)
     }
@@ -158,78 +161,78 @@ impl Moments {
         Self(self.0.wrapping_sub(other.0))
     }
 
-    fn cells(self) -> u32 {
+    fn cell_count(self) -> u32 {
         (self.0 as u32) >> COUNT_SHIFT
     }
 
     fn score(self, brightness: f32) -> f32 {
-        let cells = f64::from(self.cells());
+        let cells = f64::from(self.cell_count());
         let sum = self.0 as u32 & ((1 << COUNT_SHIFT) - 1);
         let squares = (self.0 >> SQUARES_SHIFT) as u32;
         let mean = f64::from(sum) / cells;
         let variance = (f64::from(squares) / cells - mean * mean).max(0.0) as f32;
-        // The mean of n cells errs by a variance of 1/n.
+        // The mean of n cells adds an estimation error of 1/n times the variance.
         let variance = (variance + ROUNDING_VARIANCE) * (1.0 + 1.0 / cells as f32);
         (brightness - mean as f32) / variance.sqrt()
     }
 }
 
-/// Sliding sums over a square window: of each column over the window's rows, kept while the window
-/// moves down, and their running totals along the row it is centred on.
-struct Band<'a> {
-    cells: &'a Cells,
+/// Sums over a sliding square window. Holds the sum of each column over the window's rows, which is updated
+/// as the window moves down, and the prefix sums of those columns along the current row.
+struct SlidingWindow<'a> {
+    cells: &'a ClutterCells,
     radius: usize,
-    /// Rows that the column sums hold.
+    /// Rows that the column sums currently cover.
     rows: Range<usize>,
-    columns: Vec<Moments>,
-    totals: Vec<Moments>,
+    column_sums: Vec<Moments>,
+    prefix_sums: Vec<Moments>,
 }
 
-impl<'a> Band<'a> {
-    fn new(cells: &'a Cells, radius: usize) -> Self {
+impl<'a> SlidingWindow<'a> {
+    fn new(cells: &'a ClutterCells, radius: usize) -> Self {
         let columns = vec![Moments::default(); cells.width];
         let totals = vec![Moments::default(); cells.width + 1];
-        Self { cells, radius, rows: 0..0, columns, totals }
+        Self { cells, radius, rows: 0..0, column_sums: columns, prefix_sums: totals }
     }
 
     fn centre_on(&mut self, row: usize) {
         let height = self.cells.extents.len();
         while self.rows.end < (row + self.radius + 1).min(height) {
-            self.change(self.rows.end, Moments::plus);
+            self.apply_row(self.rows.end, Moments::plus);
             self.rows.end += 1;
         }
         while self.rows.start < row.saturating_sub(self.radius) {
-            self.change(self.rows.start, Moments::minus);
+            self.apply_row(self.rows.start, Moments::minus);
             self.rows.start += 1;
         }
     }
 
-    fn change(&mut self, row: usize, by: impl Fn(Moments, Moments) -> Moments) {
+    fn apply_row(&mut self, row: usize, combine: impl Fn(Moments, Moments) -> Moments) {
         let extent = self.cells.extents[row].clone();
         if extent.is_empty() {
             return;
         }
-        let kept = &self.cells.kept[row * self.cells.width..][extent.clone()];
-        for (sum, &cell) in self.columns[extent].iter_mut().zip(kept) {
-            *sum = by(*sum, Moments::of(cell));
+        let kept = &self.cells.brightness[row * self.cells.width..][extent.clone()];
+        for (sum, &cell) in self.column_sums[extent].iter_mut().zip(kept) {
+            *sum = combine(*sum, Moments::from_cell(cell));
         }
     }
 
-    /// Makes [`Self::window`] ready for these columns.
+    /// Computes the prefix sums that [`Self::window`] needs for `columns`.
     fn accumulate(&mut self, columns: &Range<usize>) {
-        let begin = columns.start.saturating_sub(self.radius);
+        let start = columns.start.saturating_sub(self.radius);
         let end = (columns.end + self.radius).min(self.cells.width);
         let mut total = Moments::default();
-        self.totals[begin] = total;
-        for (slot, &sum) in self.totals[begin + 1..=end].iter_mut().zip(&self.columns[begin..end]) {
+        self.prefix_sums[start] = total;
+        for (slot, &sum) in self.prefix_sums[start + 1..=end].iter_mut().zip(&self.column_sums[start..end]) {
             total = total.plus(sum);
             *slot = total;
         }
     }
 
     fn window(&self, column: usize) -> Moments {
-        let begin = column.saturating_sub(self.radius);
+        let start = column.saturating_sub(self.radius);
         let end = (column + self.radius + 1).min(self.cells.width);
-        self.totals[end].minus(self.totals[begin])
+        self.prefix_sums[end].minus(self.prefix_sums[start])
     }
 }

@@ -7,49 +7,49 @@ use tiff::tags::Tag;
 use crate::geo::{GeoTags, Georeference};
 use crate::raster::Raster;
 
-/// An image of more pixels is refused before any is decoded.
+/// Maximum number of pixels in an image. Larger images are rejected before decoding.
 pub const PIXELS_MAX: u64 = 16 << 20;
-/// And so is one that is wider or higher.
+/// Maximum width and height of an image, in pixels.
 pub const SIDE_MAX: u32 = 32_768;
 
-/// Samples of a decoded image, in bytes: four bands of 16 bits.
+/// Maximum size of a decoded image, which allows four 16-bit bands.
 const DECODED_BYTES_MAX: usize = PIXELS_MAX as usize * 8;
-/// A strip or tile while it is decompressed.
-const PIECE_BYTES_MAX: usize = DECODED_BYTES_MAX;
-/// One TIFF tag's value: strip offsets of the largest image fit.
+/// Maximum size of the buffer for decompressing a TIFF strip or tile.
+const CHUNK_BYTES_MAX: usize = DECODED_BYTES_MAX;
+/// Maximum size of a TIFF tag's value, enough for the strip offsets of the largest image.
 const TAG_BYTES_MAX: usize = 1 << 20;
 
-/// Why an image could not be read.
+/// An error from decoding an image.
 #[derive(Debug, thiserror::Error)]
 pub enum DecodeError {
-    /// The first bytes are of neither format.
+    /// The data starts with neither a TIFF nor a PNG signature.
     #[error("this is neither a TIFF nor a PNG image: send one of these")]
     UnknownFormat,
-    /// See [`PIXELS_MAX`] and [`SIDE_MAX`].
+    /// The image exceeds [`PIXELS_MAX`] or [`SIDE_MAX`].
     #[error(
         "the image is {width} x {height} pixels: send at most {PIXELS_MAX} pixels, \
          {SIDE_MAX} on a side"
     )]
     TooLarge {
-        /// As its header says.
+        /// Width in pixels, from the image header.
         width: u32,
-        /// As its header says.
+        /// Height in pixels, from the image header.
         height: u32,
     },
-    /// A kind of image that this does not read.
+    /// The image uses an unsupported feature or sample format.
     #[error("the image holds {0}: send 8- or 16-bit grey, RGB or RGBA samples, interleaved")]
     Unsupported(String),
-    /// Not what its format prescribes.
+    /// The image does not conform to its file format.
     #[error("the {format} image is damaged: {reason}")]
     Malformed {
-        /// TIFF or PNG.
+        /// Name of the file format: TIFF or PNG.
         format: &'static str,
-        /// What the decoder says.
+        /// The decoder's error message.
         reason: String,
     },
 }
 
-/// Reads a TIFF with its georeference, or a PNG, which has none.
+/// Decodes a TIFF image with its georeference, or a PNG image, which has none.
 pub fn decode(image: &[u8]) -> Result<(Raster, Georeference), DecodeError> {
     match image {
         [b'I', b'I', ..] | [b'M', b'M', ..] => decode_tiff(image),
@@ -68,12 +68,12 @@ fn check_size(width: u32, height: u32) -> Result<(), DecodeError> {
 
 fn decode_tiff(image: &[u8]) -> Result<(Raster, Georeference), DecodeError> {
     let malformed = |error: tiff::TiffError| match error {
-        tiff::TiffError::UnsupportedError(what) => DecodeError::Unsupported(what.to_string()),
+        tiff::TiffError::UnsupportedError(feature) => DecodeError::Unsupported(feature.to_string()),
         error => DecodeError::Malformed { format: "TIFF", reason: error.to_string() },
     };
     let mut limits = TiffLimits::default();
     limits.decoding_buffer_size = DECODED_BYTES_MAX;
-    limits.intermediate_buffer_size = PIECE_BYTES_MAX;
+    limits.intermediate_buffer_size = CHUNK_BYTES_MAX;
     limits.ifd_value_size = TAG_BYTES_MAX;
     let mut decoder = TiffDecoder::new(Cursor::new(image)).map_err(malformed)?.with_limits(limits);
     let (width, height) = decoder.dimensions().map_err(malformed)?;
@@ -89,7 +89,7 @@ fn decode_tiff(image: &[u8]) -> Result<(Raster, Georeference), DecodeError> {
     };
     let planar = decoder.find_tag_unsigned::<u16>(Tag::PlanarConfiguration).map_err(malformed)?;
     if bands > 1 && planar.is_some_and(|planar| planar != 1) {
-        return Err(DecodeError::Unsupported("its bands one after the other".to_owned()));
+        return Err(DecodeError::Unsupported("planar (non-interleaved) bands".to_owned()));
     }
     let tags = GeoTags {
         scale: decoder.get_tag_f64_vec(Tag::ModelPixelScaleTag).ok(),
@@ -100,9 +100,9 @@ fn decode_tiff(image: &[u8]) -> Result<(Raster, Georeference), DecodeError> {
     let samples = match decoder.read_image().map_err(malformed)? {
         DecodingResult::U8(samples) => samples,
         DecodingResult::U16(samples) => samples.into_iter().map(|sample| sample.to_be_bytes()[0]).collect(),
-        _ => return Err(DecodeError::Unsupported("samples that are no whole numbers".to_owned())),
+        _ => return Err(DecodeError::Unsupported("samples that are not unsigned integers".to_owned())),
     };
-    let raster = raster("TIFF", width, height, bands, &samples)?;
+    let raster = build_raster("TIFF", width, height, bands, &samples)?;
     Ok((raster, Georeference::from_tags(&tags)))
 }
 
@@ -123,10 +123,10 @@ fn decode_png(image: &[u8]) -> Result<Raster, DecodeError> {
     };
     let mut samples = vec![0; bytes];
     let frame = reader.next_frame(&mut samples).map_err(malformed)?;
-    raster("PNG", width, height, frame.color_type.samples(), &samples)
+    build_raster("PNG", width, height, frame.color_type.samples(), &samples)
 }
 
-fn raster(
+fn build_raster(
     format: &'static str,
     width: u32,
     height: u32,
@@ -134,8 +134,10 @@ fn raster(
     samples: &[u8],
 ) -> Result<Raster, DecodeError> {
     Raster::from_samples(width as usize, height as usize, bands, samples).ok_or_else(|| {
-        let reason =
-            format!("{} samples where {width} x {height} pixels of {bands} were announced", samples.len());
+        let reason = format!(
+            "found {} samples, but the header declares {width} x {height} pixels with {bands} bands",
+            samples.len()
+        );
         DecodeError::Malformed { format, reason }
     })
 }

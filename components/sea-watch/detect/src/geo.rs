@@ -2,41 +2,41 @@ pub(crate) mod utm;
 
 use utm::Utm;
 
-/// Where an image lies.
+/// The geographic location of an image.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Georeference {
-    /// It does not say.
+    /// The image has no georeferencing information.
     None,
-    /// It says so in a way that this does not know; the reason, in words.
+    /// The image's georeferencing is invalid or unsupported. Contains the reason.
     Unknown(String),
-    /// Pixels can be turned into longitude and latitude.
+    /// Pixel coordinates can be converted to longitude and latitude.
     Known {
-        /// Pixel to map coordinates: x = a·column + b·row + c, y = d·column + e·row + f.
+        /// Transform from pixel to map coordinates: x = a·column + b·row + c, y = d·column + e·row + f.
         affine: [f64; 6],
-        /// What the map coordinates are.
+        /// Projection of the map coordinates.
         projection: Projection,
     },
 }
 
-/// Map coordinates that can be turned into longitude and latitude.
+/// A map projection whose coordinates can be converted to longitude and latitude.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Projection {
-    /// They are degrees already.
+    /// Map coordinates are already longitude and latitude in degrees.
     Geographic,
     /// Universal Transverse Mercator, WGS 84.
     Utm(Utm),
 }
 
-/// Degrees, WGS 84.
+/// A position in degrees of longitude and latitude (WGS 84).
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct LonLat {
-    /// East is positive.
+    /// Longitude in degrees; east is positive.
     pub longitude: f64,
-    /// North is positive.
+    /// Latitude in degrees; north is positive.
     pub latitude: f64,
 }
 
-/// The tags of a GeoTIFF (OGC 19-008r4) that place it.
+/// The georeferencing tags of a GeoTIFF (OGC 19-008r4).
 pub(crate) struct GeoTags {
     pub(crate) scale: Option<Vec<f64>>,
     pub(crate) tiepoint: Option<Vec<f64>>,
@@ -70,7 +70,8 @@ impl Georeference {
         }
     }
 
-    /// The place of a point of the image; (0, 0) is the upper left corner of the first pixel.
+    /// Returns the longitude and latitude of a point in the image. (0, 0) is the upper left corner of the
+    /// first pixel.
     pub fn lon_lat(&self, column: f64, row: f64) -> Option<LonLat> {
         let Self::Known { affine: [a, b, c, d, e, f], projection } = self else { return None };
         let (x, y) = (a * column + b * row + c, d * column + e * row + f);
@@ -93,7 +94,7 @@ impl GeoTags {
         Some([width, 0.0, x - column * width, 0.0, -height, y + row * height])
     }
 
-    /// A key whose value stands in the directory itself.
+    /// Returns the value of a GeoKey that is stored inline in the key directory.
     fn key(&self, id: u16) -> Option<u16> {
         let entries = self.keys.get(4..)?.chunks_exact(4);
         entries.into_iter().find_map(|entry| match *entry {
@@ -114,7 +115,7 @@ impl GeoTags {
                     .ok_or_else(|| format!("EPSG:{code} is not supported: use WGS 84 / UTM or EPSG:4326")),
                 None => Err("its projection has no EPSG code".to_owned()),
             },
-            _ => Err("it does not say in what its coordinates are".to_owned()),
+            _ => Err("it does not specify a supported coordinate system".to_owned()),
         }
     }
 }

@@ -3,35 +3,35 @@ use std::fmt::Write;
 use crate::cluster::Target;
 use crate::geo::{Georeference, LonLat};
 
-/// What was found on an image.
+/// The detection results for an image.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Report {
-    /// Pixels a row.
+    /// Image width in pixels.
     pub width: usize,
-    /// Rows.
+    /// Image height in pixels.
     pub height: usize,
-    /// Where the image lies.
+    /// Geographic location of the image.
     pub georeference: Georeference,
-    /// The configured false-alarm probability a pixel.
+    /// Configured false-alarm probability per pixel.
     pub pfa: f64,
-    /// The test statistic above which a pixel raised the alarm.
+    /// Test statistic above which a pixel raised an alarm.
     pub threshold: f32,
-    /// How many pixels were open water, and tested.
+    /// Number of open-water pixels that were tested.
     pub tested: usize,
-    /// In rows from the top.
+    /// Detected targets, ordered from top to bottom.
     pub targets: Vec<Target>,
 }
 
-/// The media type of [`Report::json`] where the image says where it lies (RFC 7946).
+/// Media type of [`Report::json`] for a georeferenced image (RFC 7946).
 pub const GEOJSON: &str = "application/geo+json";
-/// Its media type otherwise.
+/// Media type of [`Report::json`] for an image that is not georeferenced.
 pub const JSON: &str = "application/json";
 
-/// Degrees are written to about a metre.
+/// Number of decimal places for degrees, which gives a precision of about one metre.
 const DEGREE_DIGITS: usize = 5;
 
 impl Report {
-    /// The media type of [`Report::json`].
+    /// Returns the media type of [`Report::json`].
     pub fn media_type(&self) -> &'static str {
         match self.georeference {
             Georeference::Known { .. } => GEOJSON,
@@ -39,21 +39,21 @@ impl Report {
         }
     }
 
-    /// The report as GeoJSON, each target a polygon; as boxes of pixels where the image does not
-    /// say where it lies.
+    /// Serializes the report as GeoJSON with one polygon per target, or as plain JSON with pixel bounding
+    /// boxes if the image is not georeferenced.
     pub fn json(&self) -> String {
         let mut json = String::with_capacity(512 + 512 * self.targets.len());
         match self.georeference {
             Georeference::Known { .. } => {
                 json.push_str("{\"type\":\"FeatureCollection\",\"features\":[");
-                self.list(&mut json, |json, target| self.feature(json, target));
+                self.write_targets(&mut json, |json, target| self.write_feature(json, target));
                 json.push_str("],");
             }
             Georeference::None | Georeference::Unknown(_) => {
                 json.push_str("{\"targets\":[");
-                self.list(&mut json, |json, target| {
+                self.write_targets(&mut json, |json, target| {
                     json.push('{');
-                    pixel_members(json, target);
+                    write_pixel_members(json, target);
                     json.push('}');
                 });
                 json.push_str("],");
@@ -71,26 +71,26 @@ impl Report {
             self.targets.len()
         );
         if let Georeference::Unknown(reason) = &self.georeference {
-            // The reasons are our own words: nothing in them needs escaping.
+            // The reasons come from this crate and contain nothing that needs escaping.
             let _ = write!(json, ",\"notGeoreferenced\":\"{reason}\"");
         }
         json.push_str("}\n");
         json
     }
 
-    fn list(&self, json: &mut String, item: impl Fn(&mut String, &Target)) {
+    fn write_targets(&self, json: &mut String, write_item: impl Fn(&mut String, &Target)) {
         for (index, target) in self.targets.iter().enumerate() {
             if index > 0 {
                 json.push(',');
             }
-            item(json, target);
+            write_item(json, target);
         }
     }
 
-    fn feature(&self, json: &mut String, target: &Target) {
+    fn write_feature(&self, json: &mut String, target: &Target) {
         let (left, top) = (f64::from(target.left), f64::from(target.top));
         let (right, bottom) = (f64::from(target.right) + 1.0, f64::from(target.bottom) + 1.0);
-        // Counterclockwise with north up, as RFC 7946 wants it.
+        // Counterclockwise with north up, as RFC 7946 requires.
         let corners = [(left, top), (left, bottom), (right, bottom), (right, top)];
         let places: Option<Vec<LonLat>> =
             corners.iter().map(|&(x, y)| self.georeference.lon_lat(x, y)).collect();
@@ -99,57 +99,57 @@ impl Report {
             Some(places @ [first, ..]) => {
                 json.push_str("{\"type\":\"Polygon\",\"coordinates\":[[");
                 for place in places.iter() {
-                    position(json, place);
+                    write_position(json, place);
                     json.push(',');
                 }
-                // A ring ends where it began.
-                position(json, first);
+                // Close the ring by repeating its first position.
+                write_position(json, first);
                 json.push_str("]]}");
             }
-            // Off the Earth, by a geotransform that says so.
+            // The geotransform maps a corner to invalid coordinates.
             _ => json.push_str("null"),
         }
         json.push_str(",\"properties\":{");
         if let Some(place) = self.georeference.lon_lat(target.column, target.row) {
             json.push_str("\"centre\":");
-            position(json, &place);
+            write_position(json, &place);
             json.push(',');
         }
-        pixel_members(json, target);
+        write_pixel_members(json, target);
         json.push_str("}}");
     }
 }
 
-fn position(json: &mut String, place: &LonLat) {
+fn write_position(json: &mut String, place: &LonLat) {
     json.push('[');
-    number(json, place.longitude, DEGREE_DIGITS);
+    write_decimal(json, place.longitude, DEGREE_DIGITS);
     json.push(',');
-    number(json, place.latitude, DEGREE_DIGITS);
+    write_decimal(json, place.latitude, DEGREE_DIGITS);
     json.push(']');
 }
 
-fn pixel_members(json: &mut String, target: &Target) {
+fn write_pixel_members(json: &mut String, target: &Target) {
     json.push_str("\"box\":[");
-    number(json, target.left.into(), 0);
+    write_decimal(json, target.left.into(), 0);
     for side in [target.top, target.right, target.bottom] {
         json.push(',');
-        number(json, side.into(), 0);
+        write_decimal(json, side.into(), 0);
     }
     json.push_str("],\"centroid\":[");
-    number(json, target.column, 2);
+    write_decimal(json, target.column, 2);
     json.push(',');
-    number(json, target.row, 2);
+    write_decimal(json, target.row, 2);
     json.push_str("],\"pixels\":");
-    number(json, target.pixels.into(), 0);
+    write_decimal(json, target.pixels.into(), 0);
     json.push_str(",\"snr\":");
-    number(json, target.snr.into(), 1);
+    write_decimal(json, target.snr.into(), 1);
     json.push_str(",\"peak\":");
-    number(json, target.peak.into(), 0);
+    write_decimal(json, target.peak.into(), 0);
 }
 
-/// A decimal of at most nine digits behind the point; several times faster than `{:.5}`, which
-/// rounds exactly, and a report has thousands.
-fn number(json: &mut String, value: f64, digits: usize) {
+/// Appends `value` with `digits` decimal places (at most nine). This is several times faster than `{:.5}`,
+/// which rounds exactly, and a report contains thousands of numbers.
+fn write_decimal(json: &mut String, value: f64, digits: usize) {
     let scale = 10_f64.powi(digits as i32);
     // A cast from a float saturates.
     let scaled = (value * scale).round() as i64;
@@ -158,13 +158,13 @@ fn number(json: &mut String, value: f64, digits: usize) {
     }
     let mut buffer = [b'0'; 24];
     let mut rest = scaled.unsigned_abs();
-    let mut begin = buffer.len();
-    while rest > 0 || buffer.len() - begin <= digits {
-        begin -= 1;
-        buffer[begin] = b'0' + (rest % 10) as u8;
+    let mut start = buffer.len();
+    while rest > 0 || buffer.len() - start <= digits {
+        start -= 1;
+        buffer[start] = b'0' + (rest % 10) as u8;
         rest /= 10;
     }
-    let (whole, fraction) = buffer[begin..].split_at(buffer.len() - begin - digits);
+    let (whole, fraction) = buffer[start..].split_at(buffer.len() - start - digits);
     json.extend(whole.iter().map(|&digit| char::from(digit)));
     if digits > 0 {
         json.push('.');

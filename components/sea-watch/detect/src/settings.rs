@@ -1,15 +1,16 @@
-/// What can be chosen.
+/// Detector settings.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Settings {
-    /// The probability that a pixel of empty water raises an alarm, 10⁻⁸ to 10⁻².
+    /// False-alarm probability per pixel of empty water, from 10⁻⁸ to 10⁻².
     pub pfa: f64,
-    /// Water is at most this bright in every band, of 255.
+    /// Maximum brightness of water in any band, from 0 to 255.
     pub water_max: u8,
-    /// A bright blob of more pixels is no target.
+    /// Maximum size of a target, in pixels. Larger bright blobs are masked.
     pub target_pixels_max: u32,
-    /// Pixels on each side of the one under test that may belong to the same target.
+    /// Radius of the guard window, in pixels: the area around the tested pixel that may belong to the same
+    /// target.
     pub guard: usize,
-    /// Pixels on each side of the one under test that the training window reaches.
+    /// Radius of the training window around the tested pixel, in pixels.
     pub training: usize,
 }
 
@@ -19,27 +20,27 @@ impl Default for Settings {
     }
 }
 
-/// A setting outside its range.
+/// An error for a setting that is out of range.
 #[derive(Clone, Copy, Debug, PartialEq, thiserror::Error)]
 pub enum SettingsError {
-    /// See [`Settings::pfa`].
+    /// [`Settings::pfa`] is out of range.
     #[error("pfa is {0}: choose a false-alarm probability from 1e-8 to 1e-2")]
     Pfa(f64),
-    /// See [`Settings::guard`] and [`Settings::training`].
+    /// [`Settings::guard`] is not less than [`Settings::training`], or the training window is too large.
     #[error("guard {guard} and training {training}: choose guard < training <= {TRAINING_MAX}")]
     Windows {
-        /// As given.
+        /// The configured guard radius.
         guard: usize,
-        /// As given.
+        /// The configured training radius.
         training: usize,
     },
 }
 
-/// A wider training window would overflow its sums.
+/// Maximum radius of the training window. A larger window would overflow the packed sums.
 const TRAINING_MAX: usize = 15;
 
 impl Settings {
-    /// Whether every setting is in its range.
+    /// Checks that every setting is within its range.
     pub fn check(&self) -> Result<(), SettingsError> {
         if !(1e-8..=1e-2).contains(&self.pfa) {
             return Err(SettingsError::Pfa(self.pfa));

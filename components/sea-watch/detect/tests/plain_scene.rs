@@ -1,4 +1,4 @@
-//! What is found on the scene as it is.
+//! Tests the detections on the unmodified scene.
 
 mod scene;
 
@@ -6,8 +6,8 @@ use std::path::Path;
 
 use sea_watch_detect::{GEOJSON, Georeference, JSON, Report, Settings, detect};
 
-/// One target a line: first column, first row, last column, last row.
-fn boxes(report: &Report) -> String {
+/// Formats one target per line: first column, first row, last column, last row.
+fn format_boxes(report: &Report) -> String {
     let line = |target: &sea_watch_detect::Target| {
         format!("{} {} {} {}\n", target.left, target.top, target.right, target.bottom)
     };
@@ -16,10 +16,10 @@ fn boxes(report: &Report) -> String {
 
 /// `UPDATE_GOLDEN=1 cargo test -p sea-watch-detect` rewrites the file.
 #[test]
-fn the_boxes_on_the_plain_scene_are_the_committed_ones() {
-    let report = detect(&scene::file(), &Settings::default()).expect("the scene is readable");
+fn boxes_on_the_plain_scene_match_the_expected_file() {
+    let report = detect(&scene::tiff_bytes(), &Settings::default()).expect("the scene is readable");
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/expected/plain-scene-boxes.txt");
-    let boxes = boxes(&report);
+    let boxes = format_boxes(&report);
     if std::env::var_os("UPDATE_GOLDEN").is_some() {
         std::fs::write(&path, &boxes).expect("the file can be written");
     }
@@ -28,10 +28,10 @@ fn the_boxes_on_the_plain_scene_are_the_committed_ones() {
 }
 
 #[test]
-fn the_scene_gives_geojson_where_it_lies() {
-    let report = detect(&scene::file(), &Settings::default()).expect("the scene is readable");
-    // Its bounds, as `rio bounds` of rasterio gives them: west by the upper left corner, north by
-    // the upper right one.
+fn the_scene_yields_geojson_at_its_location() {
+    let report = detect(&scene::tiff_bytes(), &Settings::default()).expect("the scene is readable");
+    // The expected bounds come from rasterio's `rio bounds`: west from the upper left corner, north from the
+    // upper right.
     let west = report.georeference.lon_lat(0.0, 0.0).expect("it is georeferenced").longitude;
     let right = scene::WIDTH as f64;
     let north = report.georeference.lon_lat(right, 0.0).expect("it is georeferenced").latitude;
@@ -49,14 +49,14 @@ fn the_same_pixels_as_png_give_the_same_boxes_in_pixels() {
     let mut png = Vec::new();
     let mut encoder = png::Encoder::new(&mut png, scene::WIDTH as u32, scene::HEIGHT as u32);
     encoder.set_color(png::ColorType::Rgb);
-    let mut writer = encoder.write_header().expect("a header");
-    writer.write_image_data(&scene::samples()).expect("the lengths agree");
-    writer.finish().expect("an end");
+    let mut writer = encoder.write_header().expect("failed to write the header");
+    writer.write_image_data(&scene::samples()).expect("the sample count matches the dimensions");
+    writer.finish().expect("failed to finish the PNG");
 
-    let of_tiff = detect(&scene::file(), &Settings::default()).expect("the scene is readable");
-    let of_png = detect(&png, &Settings::default()).expect("the PNG is readable");
-    assert_eq!(of_png.georeference, Georeference::None);
-    assert_eq!(of_png.targets, of_tiff.targets);
-    assert_eq!(of_png.media_type(), JSON);
-    assert!(of_png.json().starts_with("{\"targets\":[{\"box\":["));
+    let tiff_report = detect(&scene::tiff_bytes(), &Settings::default()).expect("the scene is readable");
+    let png_report = detect(&png, &Settings::default()).expect("the PNG is readable");
+    assert_eq!(png_report.georeference, Georeference::None);
+    assert_eq!(png_report.targets, tiff_report.targets);
+    assert_eq!(png_report.media_type(), JSON);
+    assert!(png_report.json().starts_with("{\"targets\":[{\"box\":["));
 }

@@ -1,25 +1,26 @@
-//! The two promises of a CFAR detector: it finds what is there, and no more than the configured
-//! rate of what is not.
+//! Tests the two properties of a CFAR detector: it finds real targets, and its false alarms stay near the
+//! configured rate.
 
 mod scene;
 
-use scene::{Draw, HEIGHT, WIDTH};
+use scene::{HEIGHT, SplitMix64, WIDTH};
 use sea_watch_detect::{Analysis, Raster, Settings, analyse};
 
-/// How much brighter than the water an inserted target is, in every band, of 255, over one pixel.
+/// Brightness added to every band of a one-pixel inserted target, on a scale of 0 to 255.
 const CONTRAST: u8 = 60;
 const TARGETS: usize = 200;
 
-/// No alarm of the plain scene, and no other inserted target, is nearer: each is found or missed
-/// on its own.
-const APART: usize = 8;
+/// Minimum distance in pixels from an inserted target to other targets and existing alarms, so that each is
+/// detected independently.
+const SPACING_MIN: usize = 8;
 
-fn analysis(samples: &[u8], settings: &Settings) -> Analysis {
-    let raster = Raster::from_samples(WIDTH, HEIGHT, 3, samples).expect("the lengths agree");
+fn analyse_samples(samples: &[u8], settings: &Settings) -> Analysis {
+    let raster =
+        Raster::from_samples(WIDTH, HEIGHT, 3, samples).expect("the sample count matches the dimensions");
     analyse(&raster, settings).expect("the settings are in range")
 }
 
-fn found(analysis: &Analysis, column: usize, row: usize) -> bool {
+fn is_alarm(analysis: &Analysis, column: usize, row: usize) -> bool {
     analysis.score(column, row).is_some_and(|score| score > analysis.threshold)
 }
 
@@ -27,18 +28,19 @@ fn found(analysis: &Analysis, column: usize, row: usize) -> bool {
 fn of_200_targets_inserted_on_open_water_at_least_95_percent_are_found() {
     let settings = Settings::default();
     let plain = scene::samples();
-    let before = analysis(&plain, &settings);
+    let before = analyse_samples(&plain, &settings);
     let quiet = |column: usize, row: usize| {
         before.score(column, row).is_some()
-            && (row.saturating_sub(APART)..=row + APART).all(|row| {
-                (column.saturating_sub(APART)..=column + APART).all(|column| !found(&before, column, row))
+            && (row.saturating_sub(SPACING_MIN)..=row + SPACING_MIN).all(|row| {
+                (column.saturating_sub(SPACING_MIN)..=column + SPACING_MIN)
+                    .all(|column| !is_alarm(&before, column, row))
             })
     };
-    let mut draw = Draw(20_261_121);
+    let mut rng = SplitMix64(20_261_121);
     let mut places: Vec<(usize, usize)> = Vec::new();
     while places.len() < TARGETS {
-        let (column, row) = (draw.below(WIDTH), draw.below(HEIGHT));
-        let apart = |&(c, r): &(usize, usize)| c.abs_diff(column).max(r.abs_diff(row)) > APART;
+        let (column, row) = (rng.below(WIDTH), rng.below(HEIGHT));
+        let apart = |&(c, r): &(usize, usize)| c.abs_diff(column).max(r.abs_diff(row)) > SPACING_MIN;
         if places.iter().all(apart) && quiet(column, row) {
             places.push((column, row));
         }
@@ -51,8 +53,8 @@ fn of_200_targets_inserted_on_open_water_at_least_95_percent_are_found() {
                 *sample = sample.saturating_add(contrast);
             }
         }
-        let after = analysis(&samples, &settings);
-        let hits = places.iter().filter(|&&(column, row)| found(&after, column, row)).count();
+        let after = analyse_samples(&samples, &settings);
+        let hits = places.iter().filter(|&&(column, row)| is_alarm(&after, column, row)).count();
         println!("contrast {contrast}: {hits} of {TARGETS} found");
         if contrast == CONTRAST {
             assert!(hits * 100 >= TARGETS * 95, "{hits} of {TARGETS} found");
@@ -60,7 +62,7 @@ fn of_200_targets_inserted_on_open_water_at_least_95_percent_are_found() {
     }
 }
 
-/// Alarms over those that the configured rate allows, on the pixels that `empty` names.
+/// Returns the ratio of actual to expected false alarms, over the pixels for which `empty` is true.
 fn false_alarm_ratio(
     analysis: &Analysis,
     (width, height): (usize, usize),
@@ -71,7 +73,7 @@ fn false_alarm_ratio(
     for row in 0..height {
         for column in (0..width).filter(|&column| empty(column, row)) {
             pixels += 1;
-            alarms += u32::from(found(analysis, column, row));
+            alarms += u32::from(is_alarm(analysis, column, row));
         }
     }
     let expected = pfa * f64::from(pixels);
@@ -81,10 +83,10 @@ fn false_alarm_ratio(
 
 #[test]
 fn false_alarms_on_the_scenes_empty_water_are_between_half_and_twice_the_configured_rate() {
-    // At lower rates its 26,000 pixels of empty water do not decide: see the synthetic clutter.
+    // The scene's 26,000 pixels of empty water are too few for lower rates, which the synthetic tests cover.
     for pfa in [1e-2, 3e-3, 1e-3] {
         let settings = Settings { pfa, ..Settings::default() };
-        let analysis = analysis(&scene::samples(), &settings);
+        let analysis = analyse_samples(&scene::samples(), &settings);
         let ratio = false_alarm_ratio(&analysis, (WIDTH, HEIGHT), pfa, |column, row| {
             analysis.is_empty_water(column, row)
         });
@@ -92,43 +94,43 @@ fn false_alarms_on_the_scenes_empty_water_are_between_half_and_twice_the_configu
     }
 }
 
-/// Side of a synthetic sea.
+/// Side length of a synthetic sea, in pixels.
 const SIDE: usize = 2_000;
 
-/// A sea of 8-bit samples whose noise `noise` draws, over a slow swell of brightness.
-fn sea(seed: u64, mut noise: impl FnMut(&mut Draw) -> f64) -> Raster {
-    let mut draw = Draw(seed);
+/// Generates a sea of 8-bit samples: a slow swell in brightness, plus noise from `noise`.
+fn synthetic_sea(seed: u64, mut noise: impl FnMut(&mut SplitMix64) -> f64) -> Raster {
+    let mut rng = SplitMix64(seed);
     let mut samples = Vec::with_capacity(3 * SIDE * SIDE);
     for row in 0..SIDE {
         for column in 0..SIDE {
             let swell = (row as f64 / 170.0).sin() + (column as f64 / 230.0).sin();
             for band in [12.0, 16.0, 20.0] {
-                let level = band + swell + noise(&mut draw);
+                let level = band + swell + noise(&mut rng);
                 samples.push(level.round().clamp(1.0, 255.0) as u8);
             }
         }
     }
-    Raster::from_samples(SIDE, SIDE, 3, &samples).expect("the lengths agree")
+    Raster::from_samples(SIDE, SIDE, 3, &samples).expect("the sample count matches the dimensions")
 }
 
-fn assert_rate_is_kept(sea: &Raster) {
+fn assert_false_alarm_rate(sea: &Raster) {
     for pfa in [1e-3, 1e-4, 1e-5] {
         let settings = Settings { pfa, ..Settings::default() };
         let analysis = analyse(sea, &settings).expect("the settings are in range");
-        // There is nothing on it: every pixel is empty water.
+        // The sea has no targets, so every pixel is empty water.
         let ratio = false_alarm_ratio(&analysis, (SIDE, SIDE), pfa, |_, _| true);
         assert!((0.5..=2.0).contains(&ratio), "at {pfa:e} the ratio is {ratio}");
     }
 }
 
 #[test]
-fn the_rate_is_kept_on_normal_noise_of_a_level_and_a_half() {
-    // As narrow as the deep water of the scene: half of its samples are one of two levels.
-    assert_rate_is_kept(&sea(1, |draw| 1.5 * draw.normal()));
+fn the_false_alarm_rate_holds_for_narrow_gaussian_noise() {
+    // As narrow as the noise in the scene's deep water, where half of the samples have one of two values.
+    assert_false_alarm_rate(&synthetic_sea(1, |rng| 1.5 * rng.normal()));
 }
 
 #[test]
-fn the_rate_is_kept_on_skewed_noise() {
+fn the_false_alarm_rate_holds_for_skewed_noise() {
     // Exponential: the sum of three bands is then a gamma distribution of shape 3.
-    assert_rate_is_kept(&sea(2, |draw| -1.5 * draw.unit().ln()));
+    assert_false_alarm_rate(&synthetic_sea(2, |rng| -1.5 * rng.unit().ln()));
 }

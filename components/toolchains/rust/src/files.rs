@@ -1,5 +1,5 @@
-//! An HTTP service that keeps bodies in files: the path of a request is that of the file. `PUT` and `POST` write it,
-//! `GET` reads it, or lists a folder, and `DELETE` removes it.
+//! An HTTP service that stores request bodies in files, at the path of the request. `PUT` and `POST` write a
+//! file, `GET` reads a file or lists a directory, and `DELETE` removes a file.
 
 use std::io::{Error, ErrorKind, Read, Result};
 use wasip2::exports::http::incoming_handler::Guest;

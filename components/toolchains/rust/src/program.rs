@@ -1,4 +1,5 @@
-//! A program: greets by its arguments, counts the lines of its input, and fails where there is none.
+//! A command that prints a greeting with its arguments and counts the lines of its input. It fails if the
+//! input is empty.
 
 use std::process::ExitCode;
 

@@ -1,4 +1,4 @@
-//! An HTTP service: GET names the method and the path, POST gives the body back.
+//! An HTTP service that responds to GET with the method and path, and echoes the body of a POST.
 
 use wasip2::exports::http::incoming_handler::Guest;
 use wasip2::http::types::{
@@ -6,7 +6,7 @@ use wasip2::http::types::{
 };
 use wasip2::io::streams::StreamError;
 
-/// As much as a stream promises to take at once.
+/// Maximum number of bytes that a stream is guaranteed to accept in one write.
 const PIECE_BYTES: u64 = 4096;
 
 struct Service;

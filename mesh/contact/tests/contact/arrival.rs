@@ -1,4 +1,4 @@
-//! Earliest arrival against trying every route.
+//! Tests earliest-arrival routing against an exhaustive search.
 
 use orbweave_contact::{
     Bottleneck, Contact, ContactPlan, DelayRange, Micros, ReserveError, Route, Shipment, Window,
@@ -7,12 +7,12 @@ use orbweave_model::Wall;
 use proptest::prelude::*;
 use std::collections::BTreeMap;
 
-/// A contact with its bytes a second.
-type Given = (Contact<u8>, u64);
-/// Until when a contact is taken, by sender, receiver and begin.
-type Busy = BTreeMap<(u8, u8, u64), u64>;
+/// A contact and its data rate in bytes per second.
+type RatedContact = (Contact<u8>, u64);
+/// End of each contact's reservations, by sender, receiver and start time.
+type BusyUntil = BTreeMap<(u8, u8, u64), u64>;
 
-fn given(from: u8, to: u8, begins: u64, ends: u64, delay_us: u64, rate: u64) -> Given {
+fn rated_contact(from: u8, to: u8, begins: u64, ends: u64, delay_us: u64, rate: u64) -> RatedContact {
     let delay = DelayRange { min_us: delay_us / 2, max_us: delay_us };
     (Contact { from, to, window: Window { begins: Wall(begins), ends: Wall(ends), delay } }, rate)
 }
@@ -21,16 +21,25 @@ fn shipment(from: u8, to: u8, bytes: u64, ready: u64, deadline: u64) -> Shipment
     Shipment { from, to, bytes, ready: Wall(ready), deadline: Wall(deadline) }
 }
 
-/// Those that overlap another of their pair are left out.
-fn plan_of(contacts: &[Given]) -> (ContactPlan<u8>, Vec<Given>) {
+/// Builds a plan, skipping contacts that it rejects (such as overlapping ones). Returns the plan and the
+/// accepted contacts.
+fn build_plan(contacts: &[RatedContact]) -> (ContactPlan<u8>, Vec<RatedContact>) {
     let mut plan = ContactPlan::default();
-    let taken = contacts.iter().filter(|(contact, rate)| plan.add(contact.clone(), *rate).is_ok()).cloned();
-    let taken = taken.collect();
-    (plan, taken)
+    let accepted =
+        contacts.iter().filter(|(contact, rate)| plan.add(contact.clone(), *rate).is_ok()).cloned();
+    let accepted = accepted.collect();
+    (plan, accepted)
 }
 
-/// Tries every route that visits no node twice, by the definition and nothing else.
-fn every_route(contacts: &[Given], busy: &Busy, to: u8, bytes: u64, at: (u8, u64), seen: u32) -> Option<u64> {
+/// Returns the earliest arrival by brute force over all routes that visit no node twice.
+fn brute_force_arrival(
+    contacts: &[RatedContact],
+    busy: &BusyUntil,
+    to: u8,
+    bytes: u64,
+    at: (u8, u64),
+    seen: u32,
+) -> Option<u64> {
     if at.0 == to {
         return Some(at.1);
     }
@@ -44,19 +53,31 @@ fn every_route(contacts: &[Given], busy: &Busy, to: u8, bytes: u64, at: (u8, u64
             if starts >= ends || sent > ends {
                 return None;
             }
-            every_route(contacts, busy, to, bytes, (c.to, sent + c.window.delay.max_us), seen | 1 << c.to)
+            brute_force_arrival(
+                contacts,
+                busy,
+                to,
+                bytes,
+                (c.to, sent + c.window.delay.max_us),
+                seen | 1 << c.to,
+            )
         })
         .min()
 }
 
-fn route_holds(route: &Route<u8>, contacts: &[Given], shipment: &Shipment<u8>) -> Result<(), TestCaseError> {
+fn check_route(
+    route: &Route<u8>,
+    contacts: &[RatedContact],
+    shipment: &Shipment<u8>,
+) -> Result<(), TestCaseError> {
     let mut at = (shipment.from, Micros::from(shipment.ready));
     let mut least = None;
     let mut light_us = 0;
     for (i, hop) in route.hops.iter().enumerate() {
-        let same =
-            |(c, _): &&Given| (c.from, c.to, c.window.begins) == (hop.from, hop.to, hop.contact_begins);
-        let (contact, rate) = contacts.iter().find(same).expect("a contact that was given");
+        let same = |(c, _): &&RatedContact| {
+            (c.from, c.to, c.window.begins) == (hop.from, hop.to, hop.contact_begins)
+        };
+        let (contact, rate) = contacts.iter().find(same).expect("the hop uses one of the input contacts");
         prop_assert_eq!(hop.from, at.0);
         prop_assert!(hop.starts >= at.1 && hop.starts >= contact.window.begins.into());
         prop_assert!(hop.sent <= contact.window.ends.into());
@@ -79,7 +100,7 @@ fn route_holds(route: &Route<u8>, contacts: &[Given], shipment: &Shipment<u8>) -
     Ok(())
 }
 
-fn contacts() -> impl Strategy<Value = Vec<Given>> {
+fn contacts() -> impl Strategy<Value = Vec<RatedContact>> {
     let contact = (
         0_u8..5,
         0_u8..5,
@@ -89,7 +110,7 @@ fn contacts() -> impl Strategy<Value = Vec<Given>> {
         prop::sample::select(vec![200, 1_000, 7_000]),
     );
     let given = contact.prop_map(|(from, to, begins, length, delay, rate)| {
-        given(from, to, begins, begins + length, delay, rate)
+        rated_contact(from, to, begins, begins + length, delay, rate)
     });
     prop::collection::vec(given, 0..14)
 }
@@ -107,16 +128,16 @@ proptest! {
 
     #[test]
     fn no_route_arrives_before_the_one_that_is_found(contacts in contacts(), shipments in shipments()) {
-        let (mut plan, contacts) = plan_of(&contacts);
-        let mut busy = Busy::new();
+        let (mut plan, contacts) = build_plan(&contacts);
+        let mut busy = BusyUntil::new();
         for shipment in shipments {
             let ready = (shipment.from, shipment.ready.0 * 1_000);
-            let first = every_route(&contacts, &busy, shipment.to, shipment.bytes, ready, 1 << shipment.from);
+            let first = brute_force_arrival(&contacts, &busy, shipment.to, shipment.bytes, ready, 1 << shipment.from);
             let in_time = first.filter(|&at| at <= shipment.deadline.0 * 1_000);
             let route = plan.earliest_arrival(&shipment);
             prop_assert_eq!(route.as_ref().map(|r| r.arrives.0), in_time);
             let Some(route) = route else { continue };
-            route_holds(&route, &contacts, &shipment)?;
+            check_route(&route, &contacts, &shipment)?;
             plan.reserve(&shipment, &route).unwrap();
             for hop in &route.hops {
                 busy.insert((hop.from, hop.to, hop.contact_begins.0), hop.sent.0);
@@ -127,13 +148,13 @@ proptest! {
 
 #[test]
 fn the_earliest_contact_is_not_always_the_earliest_arrival() {
-    // The direct link is up at once, but slow; the relay is later, and fast.
+    // The direct link opens immediately but is slow; the relay opens later but is fast.
     let contacts = [
-        given(0, 1, 0, 10_000, 10, 100),
-        given(0, 2, 1_000, 2_000, 10, 100_000),
-        given(2, 1, 1_500, 9_000, 10, 100_000),
+        rated_contact(0, 1, 0, 10_000, 10, 100),
+        rated_contact(0, 2, 1_000, 2_000, 10, 100_000),
+        rated_contact(2, 1, 1_500, 9_000, 10, 100_000),
     ];
-    let (plan, _) = plan_of(&contacts);
+    let (plan, _) = build_plan(&contacts);
     let route = plan.earliest_arrival(&shipment(0, 1, 500, 0, 10_000)).unwrap();
     assert_eq!(route.hops.iter().map(|h| h.to).collect::<Vec<_>>(), [2, 1]);
     assert_eq!(route.arrives, Micros(1_500_000 + 5_000 + 10));
@@ -143,8 +164,9 @@ fn the_earliest_contact_is_not_always_the_earliest_arrival() {
 }
 
 #[test]
-fn what_is_reserved_is_waited_for_and_then_the_next_contact_is_taken() {
-    let (mut plan, _) = plan_of(&[given(0, 1, 0, 1_000, 0, 1_000), given(0, 1, 5_000, 6_000, 0, 1_000)]);
+fn shipments_queue_behind_reservations_then_use_the_next_contact() {
+    let (mut plan, _) =
+        build_plan(&[rated_contact(0, 1, 0, 1_000, 0, 1_000), rated_contact(0, 1, 5_000, 6_000, 0, 1_000)]);
     let shipment = shipment(0, 1, 400, 0, 10_000);
     let arrivals: Vec<u64> = (0..5)
         .map_while(|_| {
@@ -153,12 +175,13 @@ fn what_is_reserved_is_waited_for_and_then_the_next_contact_is_taken() {
             Some(route.arrives.0 / 1_000)
         })
         .collect();
-    assert_eq!(arrivals, [400, 800, 5_400, 5_800], "two fit each contact, and no fifth");
+    assert_eq!(arrivals, [400, 800, 5_400, 5_800], "two shipments fit in each contact, and a fifth does not");
 }
 
 #[test]
-fn a_route_that_another_took_is_refused_and_nothing_is_reserved() {
-    let (mut plan, _) = plan_of(&[given(0, 1, 0, 1_000, 0, 1_000), given(1, 2, 0, 1_000, 0, 1_000)]);
+fn a_conflicting_reservation_fails_and_reserves_nothing() {
+    let (mut plan, _) =
+        build_plan(&[rated_contact(0, 1, 0, 1_000, 0, 1_000), rated_contact(1, 2, 0, 1_000, 0, 1_000)]);
     let whole = shipment(0, 2, 300, 0, 1_000);
     let route = plan.earliest_arrival(&whole).unwrap();
     let second_hop = shipment(1, 2, 400, 0, 1_000);
@@ -172,7 +195,7 @@ fn a_route_that_another_took_is_refused_and_nothing_is_reserved() {
 }
 
 #[test]
-fn what_is_already_there_needs_no_contact() {
+fn a_shipment_at_its_destination_needs_no_contact() {
     let route = ContactPlan::default().earliest_arrival(&shipment(3, 3, 9, 7, 7)).unwrap();
     assert_eq!((route.hops.len(), route.arrives, route.bottleneck), (0, Micros(7_000), None));
     assert_eq!(ContactPlan::default().earliest_arrival(&shipment(3, 3, 9, 8, 7)), None);
@@ -180,7 +203,7 @@ fn what_is_already_there_needs_no_contact() {
 }
 
 #[test]
-fn numbers_of_peers_at_their_limits_neither_panic_nor_arrive() {
+fn extreme_sizes_and_times_do_not_overflow() {
     let mut plan = ContactPlan::default();
     plan.add(Contact::always(0_u8, 1, DelayRange::constant(5)), 1).unwrap();
     plan.add(Contact::always(1_u8, 2, DelayRange::constant(5)), u64::MAX).unwrap();

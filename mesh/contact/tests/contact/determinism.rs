@@ -1,10 +1,10 @@
-//! The same windows on any machine.
+//! Tests that computed windows are identical on every machine.
 
 use crate::{EPOCH, shell, starlink, station};
 use orbweave_contact::{Search, WalkerKind, Window};
 use std::time::Duration;
 
-fn feed(hasher: &mut blake3::Hasher, first: usize, second: usize, window: Window) {
+fn hash_window(hasher: &mut blake3::Hasher, first: usize, second: usize, window: Window) {
     for number in [
         first as u64,
         second as u64,
@@ -17,8 +17,8 @@ fn feed(hasher: &mut blake3::Hasher, first: usize, second: usize, window: Window
     }
 }
 
-/// If this fails on one machine only, a float operation that is not exact has come in. If it fails
-/// everywhere, windows have changed: pin the new hash if that was meant.
+/// A failure on only one machine means that a platform-dependent float operation was introduced. A failure on
+/// all machines means that the windows have changed; update the hash if that was intended.
 #[test]
 fn the_windows_of_a_small_shell_and_of_real_satellites_are_pinned() {
     let shell = shell(WalkerKind::Delta, 6, 8, 1);
@@ -29,11 +29,11 @@ fn the_windows_of_a_small_shell_and_of_real_satellites_are_pinned() {
     let mut hasher = blake3::Hasher::new();
     for satellites in [&satellites, &starlink()] {
         for pass in search.passes(satellites, &stations).unwrap() {
-            feed(&mut hasher, pass.satellite, pass.station, pass.window);
+            hash_window(&mut hasher, pass.satellite, pass.station, pass.window);
         }
     }
     for link in search.crosslinks(&satellites, &shell.grid().unwrap()).unwrap() {
-        feed(&mut hasher, link.first, link.second, link.window);
+        hash_window(&mut hasher, link.first, link.second, link.window);
     }
     assert_eq!(
         hasher.finalize().to_hex().as_str(),

@@ -1,4 +1,4 @@
-//! Element sets: what is read, and what is said of what cannot be.
+//! Tests TLE parsing, formatting and error messages.
 
 use crate::STARLINK;
 use orbweave_contact::{Elements, TleFault};
@@ -10,7 +10,7 @@ const ISS: &str = "ISS (ZARYA)
 ";
 
 #[test]
-fn every_field_is_read_as_the_format_says() {
+fn every_field_is_parsed() {
     let elements = &Elements::parse_all(ISS).unwrap()[0];
     assert_eq!(elements.name, "ISS (ZARYA)");
     assert_eq!(elements.catalog_number, 25_544);
@@ -26,7 +26,7 @@ fn every_field_is_read_as_the_format_says() {
 }
 
 #[test]
-fn names_may_be_numbered_or_missing_and_lines_may_end_as_on_windows() {
+fn numbered_names_missing_names_and_crlf_are_accepted() {
     let numbered = format!("0 {ISS}").replace('\n', "\r\n");
     assert_eq!(Elements::parse_all(&numbered).unwrap()[0].name, "ISS (ZARYA)");
     let (_, nameless) = ISS.split_once('\n').unwrap();
@@ -34,7 +34,7 @@ fn names_may_be_numbered_or_missing_and_lines_may_end_as_on_windows() {
 }
 
 #[test]
-fn a_real_catalogue_is_read_as_the_reference_reads_it() {
+fn parsing_a_real_catalogue_matches_the_reference() {
     let ours = Elements::parse_all(STARLINK).unwrap();
     let theirs = sgp4::parse_3les(STARLINK).unwrap();
     assert_eq!((ours.len(), theirs.len()), (24, 24));
@@ -42,7 +42,7 @@ fn a_real_catalogue_is_read_as_the_reference_reads_it() {
         assert_eq!(Some(&ours.name), theirs.object_name.as_ref());
         assert_eq!(u64::from(ours.catalog_number), theirs.norad_id);
         let epoch_ns = i128::from(theirs.datetime.and_utc().timestamp_nanos_opt().unwrap());
-        // The reference goes through a float of the day, which is good to a microsecond.
+        // The reference stores the day as a float, which is accurate to a microsecond.
         assert!((ours.epoch_ns - epoch_ns).abs() < 1_000);
         assert!((ours.bstar - theirs.drag_term).abs() < 1e-16);
         assert_eq!(ours.eccentricity, theirs.eccentricity);
@@ -52,13 +52,13 @@ fn a_real_catalogue_is_read_as_the_reference_reads_it() {
 
 #[test]
 fn alpha_5_numbers_are_resolved() {
-    // 'T' is 27: there is no 'I' and no 'O'. Letters do not count in the checksum.
+    // 'T' is 27, because 'I' and 'O' are skipped. Letters do not count towards the checksum.
     let set = fix_checksums(&ISS.replace("25544", "T0001"));
     assert_eq!(Elements::parse_all(&set).unwrap()[0].catalog_number, 270_001);
 }
 
 #[test]
-fn a_fault_is_named_with_its_line() {
+fn errors_report_the_cause_and_line_number() {
     let fault = |text: &str| {
         let error = Elements::parse_all(text).unwrap_err();
         (error.line, error.fault.clone(), error.to_string())
@@ -86,7 +86,7 @@ fn a_fault_is_named_with_its_line() {
     assert_eq!(fault(&[lines[0], lines[2], lines[1]].join("\n")).1, TleFault::Swapped);
     assert_eq!(fault(&[lines[2], lines[1]].join("\n")).1, TleFault::Swapped);
     assert_eq!(fault(&[lines[0], lines[1], lines[0]].join("\n")).1, TleFault::Length(11));
-    // As browsers show it.
+    // Collapse runs of spaces, as a browser does.
     let collapsed: String =
         ISS.split_inclusive('\n').map(|l| l.replace("  ", " ").replace("  ", " ")).collect();
     assert_eq!(fault(&collapsed).1, TleFault::BlanksLost(65));
@@ -97,7 +97,7 @@ fn a_fault_is_named_with_its_line() {
 }
 
 #[test]
-fn elements_written_as_two_lines_are_the_same_when_read() {
+fn elements_round_trip_through_tle_lines() {
     let mut all = Elements::parse_all(STARLINK).unwrap();
     all.extend(Elements::parse_all(ISS).unwrap());
     for elements in all {
@@ -108,19 +108,19 @@ fn elements_written_as_two_lines_are_the_same_when_read() {
 }
 
 #[test]
-fn what_two_lines_have_no_room_for_is_rounded_left_out_or_refused() {
+fn unrepresentable_values_are_rounded_omitted_or_rejected() {
     let elements = Elements::parse_all(ISS).unwrap().remove(0);
-    let written = |changed: Elements| {
+    let round_trip = |changed: Elements| {
         changed.lines().map(|lines| Elements::parse_all(&lines.join("\n")).unwrap().remove(0))
     };
     let numbered = |catalog_number| Elements { catalog_number, ..elements.clone() };
-    assert_eq!(written(numbered(339_999)).unwrap().catalog_number, 339_999);
-    assert_eq!(written(numbered(799_500_001)).unwrap().catalog_number, 0);
+    assert_eq!(round_trip(numbered(339_999)).unwrap().catalog_number, 339_999);
+    assert_eq!(round_trip(numbered(799_500_001)).unwrap().catalog_number, 0);
     // 31 December, less than half a hundred-millionth of a day before midnight.
     let eve = Elements { epoch_ns: 1_798_761_600_000_000_000 - 1, ..elements.clone() };
-    assert_eq!(written(eve).unwrap().epoch_ns, 1_798_761_600_000_000_000);
+    assert_eq!(round_trip(eve).unwrap().epoch_ns, 1_798_761_600_000_000_000);
     for (bstar, read) in [(0.0, 0.0), (-0.392_217_34e-3, -0.392_22e-3), (0.999_996, 1.0), (1e-30, 0.0)] {
-        assert_eq!(written(Elements { bstar, ..elements.clone() }).unwrap().bstar, read);
+        assert_eq!(round_trip(Elements { bstar, ..elements.clone() }).unwrap().bstar, read);
     }
     for wrong in [
         Elements { bstar: 1e12, ..elements.clone() },
@@ -156,7 +156,7 @@ proptest! {
     }
 }
 
-/// The text with the checksum that each line's digits give.
+/// Returns the text with each line's checksum recomputed.
 fn fix_checksums(text: &str) -> String {
     let fixed = text.lines().map(|line| match line.as_bytes() {
         [b'1' | b'2', b' ', ..] if line.len() == 69 => {

@@ -1,4 +1,4 @@
-//! +Grid: four neighbours each, near ones, and no link across a seam.
+//! Tests the +Grid topology: each satellite has four nearby neighbours, and no link crosses a seam.
 
 use crate::{EPOCH, shell, starlink};
 use orbweave_contact::{Moment, Satellite, WalkerKind, line_of_sight, planes, planes_grid};
@@ -33,11 +33,12 @@ fn every_satellite_of_a_delta_has_four_neighbours_whatever_the_phasing() {
 }
 
 #[test]
-fn neighbours_are_near_and_see_each_other_also_where_the_first_plane_meets_the_last() {
+fn neighbours_are_close_and_in_line_of_sight_across_the_wraparound() {
     for phasing in [0, 17, 39, 71] {
         let shell = shell(WalkerKind::Delta, 72, 22, phasing);
         let (satellites, links) = (shell.satellites().unwrap(), shell.grid().unwrap());
-        // In the plane they are 2 r sin(180°/22) = 1,972 km apart; to the side half a slot at most.
+        // Neighbours within a plane are 2 r sin(180°/22) = 1,972 km apart. Across planes, they are at most
+        // half a slot out of phase.
         assert!(longest_km(&links, &satellites) < 1_973.0, "phasing {phasing}");
         let moment = Moment::at(EPOCH);
         let at = |i: usize| satellites[i].position(&moment).unwrap();
@@ -55,21 +56,24 @@ fn a_star_has_no_link_across_its_seam() {
 }
 
 #[test]
-fn tiny_shells_have_no_link_twice_and_none_with_themselves() {
+fn tiny_shells_have_no_duplicate_links_or_self_links() {
     assert_eq!(shell(WalkerKind::Delta, 1, 1, 0).grid().unwrap(), []);
     assert_eq!(shell(WalkerKind::Delta, 1, 2, 0).grid().unwrap(), [(0, 1)]);
     assert_eq!(shell(WalkerKind::Delta, 2, 1, 0).grid().unwrap(), [(0, 1)]);
 }
 
 #[test]
-fn planes_of_a_shell_are_found_again_from_its_positions() {
+fn a_shells_planes_are_recovered_from_its_positions() {
     let shell = shell(WalkerKind::Delta, 12, 9, 5);
     let satellites = shell.satellites().unwrap();
     let found = planes(&satellites, EPOCH, 2.0).unwrap();
     assert_eq!(found.len(), 12);
     for plane in &found {
-        let of: Vec<usize> = plane.members.iter().map(|&(i, _)| i / 9).collect();
-        assert!(of.len() == 9 && of.iter().all(|&p| p == of[0]), "{plane:?}");
+        let plane_indices: Vec<usize> = plane.members.iter().map(|&(i, _)| i / 9).collect();
+        assert!(
+            plane_indices.len() == 9 && plane_indices.iter().all(|&p| p == plane_indices[0]),
+            "{plane:?}"
+        );
     }
     assert_eq!(planes_grid(&found, WalkerKind::Delta), shell.grid().unwrap());
     assert_eq!(planes(&[], EPOCH, 2.0).unwrap(), []);

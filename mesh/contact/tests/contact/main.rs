@@ -1,4 +1,4 @@
-//! What the crate promises, tested from outside.
+//! Integration tests of the crate's public API.
 
 mod arrival;
 mod determinism;

@@ -1,4 +1,4 @@
-//! The plan: what it takes, and who is in reach.
+//! Tests contact plan validation and reachability queries.
 
 use orbweave_contact::{CONTACTS_MAX, Contact, ContactPlan, DelayRange, PlanError, Reach, Window};
 use orbweave_model::Wall;
@@ -17,7 +17,7 @@ fn plan(contacts: &[(char, char, u64, u64)]) -> ContactPlan<char> {
 }
 
 #[test]
-fn a_plan_refuses_what_cannot_be_and_stays_as_it_was() {
+fn invalid_contacts_are_rejected_and_leave_the_plan_unchanged() {
     let mut plan = plan(&[('a', 'b', 100, 200)]);
     assert_eq!(plan.add(contact('a', 'a', 0, 1), 1), Err(PlanError::WithItself));
     assert!(matches!(plan.add(contact('a', 'c', 5, 5), 1), Err(PlanError::Empty { .. })));
@@ -38,7 +38,7 @@ fn a_plan_refuses_what_cannot_be_and_stays_as_it_was() {
 }
 
 #[test]
-fn a_plan_never_holds_more_than_its_bound() {
+fn a_plan_never_exceeds_its_capacity() {
     let mut small = ContactPlan::bounded(3);
     small.add_both(contact('a', 'b', 0, 10), 1).unwrap();
     assert_eq!(small.add_both(contact('a', 'b', 10, 20), 1), Err(PlanError::Full { max: 3 }));
@@ -54,7 +54,7 @@ fn a_plan_never_holds_more_than_its_bound() {
 }
 
 #[test]
-fn both_directions_are_taken_or_neither() {
+fn add_both_adds_both_directions_or_neither() {
     let mut plan = plan(&[('b', 'a', 5, 6)]);
     assert!(matches!(plan.add_both(contact('a', 'b', 0, 10), 1), Err(PlanError::Overlaps { .. })));
     assert_eq!(plan.len(), 1);
@@ -63,13 +63,13 @@ fn both_directions_are_taken_or_neither() {
 #[test]
 fn a_peer_is_open_then_dark_then_out_of_the_plan() {
     let plan = plan(&[('a', 's', 100, 200), ('b', 's', 150, 260), ('a', 's', 400, 500), ('s', 'a', 0, 900)]);
-    let seen = |at| plan.dark_until(&'s', Wall(at));
-    assert_eq!(seen(0), Reach::Dark { until: Wall(100) });
-    assert_eq!(seen(100), Reach::Open { until: Wall(200) });
-    assert_eq!(seen(160), Reach::Open { until: Wall(260) });
-    assert_eq!(seen(259), Reach::Open { until: Wall(260) });
-    assert_eq!(seen(260), Reach::Dark { until: Wall(400) });
-    assert_eq!(seen(500), Reach::Never);
+    let reach_at = |at| plan.dark_until(&'s', Wall(at));
+    assert_eq!(reach_at(0), Reach::Dark { until: Wall(100) });
+    assert_eq!(reach_at(100), Reach::Open { until: Wall(200) });
+    assert_eq!(reach_at(160), Reach::Open { until: Wall(260) });
+    assert_eq!(reach_at(259), Reach::Open { until: Wall(260) });
+    assert_eq!(reach_at(260), Reach::Dark { until: Wall(400) });
+    assert_eq!(reach_at(500), Reach::Never);
     assert_eq!(plan.reach(&'a', &'s', Wall(200)), Reach::Dark { until: Wall(400) });
     assert_eq!(plan.reach(&'b', &'s', Wall(0)), Reach::Dark { until: Wall(150) });
     assert_eq!(plan.reach(&'c', &'s', Wall(0)), Reach::Never);
@@ -77,7 +77,7 @@ fn a_peer_is_open_then_dark_then_out_of_the_plan() {
 }
 
 #[test]
-fn a_link_that_is_always_there_never_goes_dark() {
+fn a_permanent_link_never_goes_dark() {
     let mut plan = ContactPlan::default();
     plan.add(Contact::always('a', 'b', DelayRange::constant(30)), 1).unwrap();
     let open = Reach::Open { until: Wall(u64::MAX) };
@@ -87,7 +87,7 @@ fn a_link_that_is_always_there_never_goes_dark() {
 }
 
 #[test]
-fn what_has_ended_is_forgotten_with_its_senders() {
+fn prune_removes_ended_contacts_and_their_senders() {
     let mut plan = plan(&[('a', 's', 100, 200), ('b', 's', 150, 260), ('a', 's', 400, 500)]);
     plan.prune(Wall(260));
     assert_eq!(plan.len(), 1);

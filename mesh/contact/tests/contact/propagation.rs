@@ -1,5 +1,5 @@
-//! SGP4 against published results and the reference implementation; circles against what holds
-//! of every circle.
+//! Tests SGP4 against published results and the reference implementation, and circular orbits against
+//! analytical results.
 
 use crate::{EPOCH, STARLINK, shell};
 use orbweave_contact::{Elements, Propagator, PropagatorError, Satellite, Vec3, WalkerKind};
@@ -20,9 +20,14 @@ fn sgp4_gives_the_published_positions() {
         let propagator = Propagator::new(&elements).unwrap();
         while let Some(state) = lines.next_if(|line| !line.starts_with("1 ")) {
             let numbers: Vec<f64> = state.split(' ').map(|n| n.parse().unwrap()).collect();
-            let is = propagator.after(numbers[0]).unwrap();
-            let off = distance(is, [numbers[1], numbers[2], numbers[3]]);
-            assert!(off < 1e-6, "satellite {} is {off} km off after {} min", elements.name, numbers[0]);
+            let position = propagator.after(numbers[0]).unwrap();
+            let error_km = distance(position, [numbers[1], numbers[2], numbers[3]]);
+            assert!(
+                error_km < 1e-6,
+                "satellite {} is {error_km} km off after {} min",
+                elements.name,
+                numbers[0]
+            );
             compared += 1;
         }
     }
@@ -37,14 +42,14 @@ fn sgp4_agrees_with_the_reference_over_a_real_catalogue() {
         let constants = sgp4::Constants::from_elements_afspc_compatibility_mode(theirs).unwrap();
         for minutes in (-2_880..=10_080).step_by(173).map(f64::from) {
             let theirs = constants.propagate(sgp4::MinutesSinceEpoch(minutes)).unwrap();
-            let off = distance(propagator.after(minutes).unwrap(), theirs.position);
-            assert!(off < 1e-6, "{} is {off} km off after {minutes} min", ours.name);
+            let error_km = distance(propagator.after(minutes).unwrap(), theirs.position);
+            assert!(error_km < 1e-6, "{} is {error_km} km off after {minutes} min", ours.name);
         }
     }
 }
 
 #[test]
-fn a_wall_time_is_minutes_from_the_epoch() {
+fn wall_time_converts_to_minutes_since_the_epoch() {
     let elements = Elements::parse_all(STARLINK).unwrap().remove(0);
     let propagator = Propagator::new(&elements).unwrap();
     let later = Wall(elements.epoch().0 + 600_000);
@@ -54,8 +59,8 @@ fn a_wall_time_is_minutes_from_the_epoch() {
 }
 
 #[test]
-fn orbits_that_this_theory_does_not_cover_are_refused_in_words() {
-    // Molniya 1-36, of the same verification set: twelve hours.
+fn unsupported_orbits_are_rejected_with_a_reason() {
+    // Molniya 1-36, from the SGP4 verification set, has a period of twelve hours.
     let molniya = "1 08195U 75081A   06176.33215444  .00000099  00000-0  11873-3 0   813
 2 08195  64.1586 279.0717 6877146 264.7651  20.2257  2.00491383225656";
     let elements = Elements::parse_all(molniya).unwrap().remove(0);
@@ -69,7 +74,7 @@ fn orbits_that_this_theory_does_not_cover_are_refused_in_words() {
 }
 
 #[test]
-fn elements_are_not_asked_for_what_they_cannot_say() {
+fn propagation_fails_far_from_the_epoch_or_after_decay() {
     let elements = Elements::parse_all(STARLINK).unwrap().remove(0);
     let propagator = Propagator::new(&elements).unwrap();
     assert_eq!(propagator.inertial(Wall(u64::MAX)), Err(PropagatorError::TooFar));
@@ -79,15 +84,15 @@ fn elements_are_not_asked_for_what_they_cannot_say() {
 }
 
 #[test]
-fn a_circle_keeps_its_height_and_its_plane_drifts_as_published() {
+fn a_circular_orbit_keeps_its_altitude_and_precesses_as_published() {
     let satellites = shell(WalkerKind::Delta, 1, 1, 0).satellites().unwrap();
     let radius = 6_378.137 + 550.0;
     for minute in 0..1_440 {
         let position = satellites[0].inertial(Wall(EPOCH.0 + minute * 60_000)).unwrap();
         assert!((position.norm() - radius).abs() < 1e-9);
     }
-    // The node of the 53° shell at 550 km moves by about -4.5 degrees a day, as its published
-    // elements do: dΩ/dt = -3/2 J2 n (R/a)² cos i = -4.48°.
+    // The ascending node of the 53° shell at 550 km drifts by about -4.5 degrees per day, as in its published
+    // elements: dΩ/dt = -3/2 J2 n (R/a)² cos i = -4.48°.
     let node_of = |wall: u64| {
         let plane = orbweave_contact::planes(&satellites, Wall(wall), 2.0).unwrap();
         plane[0].node_microdeg
@@ -98,7 +103,7 @@ fn a_circle_keeps_its_height_and_its_plane_drifts_as_published() {
 }
 
 #[test]
-fn a_circle_is_round_in_the_nodal_period_of_the_textbooks() {
+fn a_circular_orbit_has_the_textbook_nodal_period() {
     // T = 2π √(a³/μ) (1 - 3/2 J2 (R/a)² (4 cos² i - 1)), to first order in J2.
     let (a, cos_i): (f64, f64) = (6_378.137 + 550.0, libm::cos(53.0_f64.to_radians()));
     let kepler = std::f64::consts::TAU * (a * a * a / 398_600.441_8).sqrt();
@@ -106,16 +111,17 @@ fn a_circle_is_round_in_the_nodal_period_of_the_textbooks() {
     let period_ms = kepler * (1.0 - oblateness) * 1_000.0;
 
     let satellites = shell(WalkerKind::Delta, 1, 1, 0).satellites().unwrap();
-    let rises = |ms: u64| satellites[0].inertial(Wall(EPOCH.0 + ms)).unwrap().z >= 0.0;
-    // The first crosses the equator northwards at the epoch; ten rounds later it does so again.
-    let about = (period_ms * 10.0) as u64;
-    let crossing = (about - 60_000..about + 60_000).find(|&ms| !rises(ms - 1) && rises(ms)).unwrap();
-    // What is left of second order is J2² of ten rounds.
+    let is_north = |ms: u64| satellites[0].inertial(Wall(EPOCH.0 + ms)).unwrap().z >= 0.0;
+    // The first satellite crosses the equator northwards at the epoch, and again ten revolutions later.
+    let expected_ms = (period_ms * 10.0) as u64;
+    let crossing =
+        (expected_ms - 60_000..expected_ms + 60_000).find(|&ms| !is_north(ms - 1) && is_north(ms)).unwrap();
+    // The remaining second-order error is about J2² times ten periods.
     assert!((crossing as f64 - period_ms * 10.0).abs() < 100.0, "{crossing} {period_ms}");
 }
 
 #[test]
-fn a_shell_that_cannot_be_is_refused_in_words() {
+fn an_invalid_shell_is_rejected_with_a_reason() {
     let mut impossible = shell(WalkerKind::Delta, 6, 8, 6);
     assert!(impossible.satellites().unwrap_err().to_string().contains("phasing is 6"));
     impossible.phasing = 1;
@@ -127,7 +133,7 @@ fn a_shell_that_cannot_be_is_refused_in_words() {
 }
 
 #[test]
-fn after_its_period_a_satellite_is_where_it_was() {
+fn a_satellite_returns_to_its_position_after_one_period() {
     let elements = Elements::parse_all(STARLINK).unwrap().remove(0);
     let satellites = [
         Satellite::from_elements(&elements).unwrap(),
@@ -136,9 +142,10 @@ fn after_its_period_a_satellite_is_where_it_was() {
     for satellite in satellites {
         let period = satellite.period();
         assert!((5_500..5_800).contains(&period.as_secs()), "{period:?}");
-        let off = (satellite.inertial(EPOCH + period).unwrap() - satellite.inertial(EPOCH).unwrap()).norm();
-        // The plane turns meanwhile.
-        assert!(off < 60.0, "{off} km");
+        let error_km =
+            (satellite.inertial(EPOCH + period).unwrap() - satellite.inertial(EPOCH).unwrap()).norm();
+        // Allow for the precession of the plane during one period.
+        assert!(error_km < 60.0, "{error_km} km");
         let halfway = satellite.inertial(EPOCH + period / 2).unwrap() - satellite.inertial(EPOCH).unwrap();
         assert!(halfway.norm() > 13_000.0);
     }

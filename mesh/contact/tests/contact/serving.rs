@@ -1,4 +1,4 @@
-//! Reallocation every fifteen seconds, and its spike.
+//! Tests the 15-second satellite reallocation and its latency spike.
 
 use crate::{EPOCH, shell, station};
 use orbweave_contact::{Moment, Spike, WalkerKind, allocation, serving};
@@ -24,7 +24,7 @@ fn reallocations_are_at_12_27_42_and_57_seconds_past_the_minute() {
 }
 
 #[test]
-fn the_highest_satellite_serves_and_of_equals_the_first() {
+fn the_highest_satellite_serves_and_ties_go_to_the_first() {
     let satellites = shell(WalkerKind::Delta, 36, 22, 9).satellites().unwrap();
     let station = station(48.0, 11.0, 25.0);
     let at = Wall(EPOCH.0 + 3_600_000);
@@ -40,7 +40,7 @@ fn the_highest_satellite_serves_and_of_equals_the_first() {
 }
 
 #[test]
-fn nobody_changes_satellite_within_an_allocation_and_somebody_does_at_its_end() {
+fn the_serving_satellite_changes_only_between_allocations() {
     let satellites = shell(WalkerKind::Delta, 36, 22, 9).satellites().unwrap();
     let station = station(48.0, 11.0, 25.0);
     let at = |second: u64| serving(&station, &satellites, Wall(EPOCH.0 + 12_000 + second * 1_000));
@@ -53,7 +53,7 @@ fn nobody_changes_satellite_within_an_allocation_and_somebody_does_at_its_end() 
 }
 
 #[test]
-fn the_spike_begins_at_its_peak_and_is_gone_when_it_has_settled() {
+fn the_spike_decays_from_its_peak_to_zero() {
     let spike = Spike::default();
     assert_eq!(spike.extra_us(Duration::ZERO, 1_000), 140_000);
     assert_eq!(spike.extra_us(Duration::ZERO, 500), 70_000);

@@ -1,37 +1,39 @@
-//! Containers of objects.
+//! Configuration of object containers.
 
 use minicbor::{Decode, Encode};
 
-/// A container of objects. It has one place: the mesh, a folder, or a bucket on a server.
+/// The configuration of a workload's object container. It has exactly one provider: the mesh, a directory on
+/// the node, or an S3 bucket.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Default, Encode, Decode)]
 #[cbor(map)]
 #[non_exhaustive]
 pub struct ContainerUse {
-    /// The name that a node's operator gave a folder of the node.
+    /// A directory on the node, by the name that the node's operator gave it.
     #[n(0)]
     pub folder: Option<String>,
-    /// A bucket that speaks S3, such as `https://s3.example.com/photos`.
+    /// The URL of an S3-compatible bucket, such as `https://s3.example.com/photos`.
     #[n(1)]
     pub s3: Option<String>,
-    /// The region of the bucket, where its host does not say it.
+    /// The bucket's region, if its host name does not specify one.
     #[n(2)]
     pub region: Option<String>,
-    /// The file in the node's state directory that has the login.
+    /// The name of the file in the node's state directory that holds the credentials.
     #[n(3)]
     pub secret: Option<String>,
-    /// Of one that nodes of the mesh keep, and the workload's replicas share: the bytes that it may hold.
+    /// Maximum size in bytes, for a container that is replicated in the mesh and shared by the workload's
+    /// replicas.
     #[n(4)]
     pub mesh: Option<u64>,
 }
 
-/// A provider to try.
+/// A container provider that the nodes test before an operator switches to it.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 #[cbor(map)]
-pub struct Trial {
-    /// Identifies the nodes' reports on it.
+pub struct ProviderTrial {
+    /// The id that identifies the nodes' reports on this trial.
     #[n(0)]
     pub id: u64,
-    /// The provider.
+    /// The provider under test.
     #[n(1)]
     pub container: ContainerUse,
 }

@@ -1,30 +1,31 @@
-//! Files of guests.
+//! Files and directories mounted into guests.
 
 use minicbor::{Decode, Encode};
 
-/// The path by which guests know a folder or a file.
+/// Maximum length of a guest path.
 const PATH_BYTES_MAX: usize = 1_024;
 
-/// What guests find at a path: a scratch folder, or what came with the release.
+/// A mount at a guest path: either a scratch directory, or files shipped with the release.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Default, Encode, Decode)]
 #[cbor(map)]
 #[non_exhaustive]
 pub struct FileUse {
-    /// Of a scratch folder: the bytes that it may hold. None for files of the release, which guests only read.
+    /// Maximum size in bytes of a scratch directory. `None` for files of the release, which are read-only.
     #[n(0)]
     pub bytes_max: Option<u64>,
 }
 
-/// Whether guests may know something by this path: an absolute one, without `.`, `..` or a slash at its end.
+/// Returns whether `path` is a valid guest path: absolute, without `.` or `..` components, and without a
+/// trailing slash.
 pub fn is_guest_path(path: &str) -> bool {
     let is_name = |part: &str| !matches!(part, "" | "." | "..") && !part.chars().any(char::is_control);
     path.len() <= PATH_BYTES_MAX
         && path.strip_prefix('/').is_some_and(|rest| rest.is_empty() || rest.split('/').all(is_name))
 }
 
-/// Whether such a path is in a folder, or is that folder.
-pub fn lies_in(path: &str, folder: &str) -> bool {
-    let rest = path.strip_prefix(folder.trim_end_matches('/'));
+/// Returns whether the guest path `path` is the directory `dir` or is inside it.
+pub fn lies_in(path: &str, dir: &str) -> bool {
+    let rest = path.strip_prefix(dir.trim_end_matches('/'));
     rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
@@ -33,8 +34,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_path_lies_in_its_folders_and_in_no_other_of_a_like_name() {
-        for (path, folder, expected) in [
+    fn a_path_is_inside_its_ancestors_but_not_a_directory_with_the_same_prefix() {
+        for (path, dir, expected) in [
             ("/tmp", "/tmp", true),
             ("/tmp/a", "/tmp", true),
             ("/tmpfs", "/tmp", false),
@@ -42,12 +43,12 @@ mod tests {
             ("/", "/", true),
             ("/", "/tmp", false),
         ] {
-            assert_eq!(lies_in(path, folder), expected, "{path} {folder}");
+            assert_eq!(lies_in(path, dir), expected, "{path} {dir}");
         }
     }
 
     #[test]
-    fn paths_of_guests_are_absolute_and_lead_to_no_other_folder() {
+    fn guest_paths_must_be_absolute_and_normalized() {
         for path in ["/", "/tmp", "/var/lib/my app", "/.config"] {
             assert!(is_guest_path(path), "{path}");
         }

@@ -1,7 +1,7 @@
 //! Stores that the workloads of a namespace share by name.
 //!
-//! Voters and limits belong to workload records, so a shared store has a record of its own, its *owner*: a
-//! deleted workload with a derived name, whose kept data is the store.
+//! Voters and limits are stored in workload records, so each shared store has its own record, called its
+//! *owner*. The owner is a deleted workload with a derived name, and its retained data is the store.
 
 use super::{ContainerUse, StoreUse, Uses};
 use crate::{Namespace, WorkloadName, limit};
@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::str::FromStr;
 
-/// The name of the key-value store, and of the container, in an owner's record.
+/// The name of the key-value store, and of the container, in the record that owns a shared store.
 pub const SHARED_STORE: &str = "default";
 /// The label of nodes that can open shared stores.
 pub const HAS_SHARED_STORES: &str = "orbweave.dev/shared-stores";
@@ -17,7 +17,7 @@ pub const HAS_SHARED_STORES: &str = "orbweave.dev/shared-stores";
 const SCHEME: &str = "shared:";
 const OWNER_PREFIX: &str = "shared--";
 const SEPARATOR: &str = "--";
-/// The combined length of a name and its namespace.
+/// Maximum combined length of a shared store's name and namespace.
 const BYTES_MAX: usize = limit::NAME_BYTES_MAX - OWNER_PREFIX.len() - SEPARATOR.len();
 
 /// The name of a shared store: `shared:NAME` in the default namespace, otherwise `shared:NAME.NAMESPACE`.
@@ -28,50 +28,51 @@ pub struct SharedName {
     name: String,
 }
 
-/// An invalid name of a shared store.
+/// An error from parsing the name of a shared store.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum SharedNameError {
-    /// It has the wrong syntax.
+    /// The name has invalid syntax.
     #[error("{0:?} is not a valid name for a shared store: use lower-case letters, digits and single '-'")]
     Invalid(String),
-    /// The owner's name would be too long.
-    #[error("the name of a shared store and its namespace may have {BYTES_MAX} bytes together: shorten one")]
+    /// The derived name of the owning record would be too long.
+    #[error("the name of a shared store and its namespace may total at most {BYTES_MAX} bytes: shorten one")]
     TooLong,
 }
 
-fn invalid(text: &str) -> SharedNameError {
+fn invalid_name(text: &str) -> SharedNameError {
     SharedNameError::Invalid(text.chars().take(80).collect())
 }
 
 impl SharedName {
-    /// The store with this name in this namespace.
+    /// Creates the name of the shared store `name` in `namespace`.
     pub fn new(namespace: &Namespace, name: &str) -> Result<Self, SharedNameError> {
         if name.parse::<WorkloadName>().is_err() || name.contains(SEPARATOR) {
-            return Err(invalid(name));
+            return Err(invalid_name(name));
         }
         let owner = format!("{OWNER_PREFIX}{namespace}{SEPARATOR}{name}");
         let owner = owner.parse().map_err(|_| SharedNameError::TooLong)?;
         Ok(Self { owner, namespace: namespace.clone(), name: name.to_owned() })
     }
 
-    /// The store that a record with this name owns, if any.
-    pub fn of_owner(owner: &WorkloadName) -> Option<Self> {
+    /// Returns the shared store that the workload record `owner` owns, if any.
+    pub fn from_owner(owner: &WorkloadName) -> Option<Self> {
         let (namespace, name) = owner.as_str().strip_prefix(OWNER_PREFIX)?.rsplit_once(SEPARATOR)?;
         Self::new(&namespace.parse().ok()?, name).ok()
     }
 
-    /// The name of the record that owns it.
+    /// Returns the name of the workload record that owns the store.
     pub fn owner(&self) -> &WorkloadName {
         &self.owner
     }
 
-    /// The namespace whose workloads may use it.
+    /// Returns the namespace whose workloads may use the store.
     pub fn namespace(&self) -> &Namespace {
         &self.namespace
     }
 
-    /// Parses a command-line argument: the name of a workload, or of a shared store, which yields its owner.
+    /// Parses a command-line argument that names a workload or a shared store. For a shared store, returns
+    /// the name of the record that owns it.
     pub fn parse_owner(text: &str) -> Result<WorkloadName, String> {
         if text.starts_with(SCHEME) {
             return text.parse::<Self>().map(|shared| shared.owner).map_err(|e| e.to_string());
@@ -79,9 +80,9 @@ impl SharedName {
         text.parse::<WorkloadName>().map_err(|e| e.to_string())
     }
 
-    /// The inverse of [`SharedName::parse_owner`], for display.
+    /// Formats a record's name for display. This is the inverse of [`SharedName::parse_owner`].
     pub fn display_owner(owner: &WorkloadName) -> String {
-        Self::of_owner(owner).map_or_else(|| owner.to_string(), |shared| shared.to_string())
+        Self::from_owner(owner).map_or_else(|| owner.to_string(), |shared| shared.to_string())
     }
 }
 
@@ -89,10 +90,10 @@ impl FromStr for SharedName {
     type Err = SharedNameError;
 
     fn from_str(text: &str) -> Result<Self, SharedNameError> {
-        let rest = text.strip_prefix(SCHEME).ok_or_else(|| invalid(text))?;
+        let rest = text.strip_prefix(SCHEME).ok_or_else(|| invalid_name(text))?;
         match rest.split_once('.') {
             None => Self::new(&Namespace::default(), rest),
-            Some((name, namespace)) => Self::new(&namespace.parse().map_err(|_| invalid(rest))?, name),
+            Some((name, namespace)) => Self::new(&namespace.parse().map_err(|_| invalid_name(rest))?, name),
         }
     }
 }
@@ -104,17 +105,18 @@ impl fmt::Display for SharedName {
     }
 }
 
-// A reference is stored as an address, not in a new field: an older version that submits the specification
-// again preserves it, and an older node opens nothing for an address that it does not know.
+// A reference to a shared store is encoded as a URL rather than in a new field. An older version then
+// preserves it when it resubmits the specification, and an older node opens nothing for a URL that it does
+// not recognise.
 
 #[doc(hidden)]
 impl StoreUse {
-    /// A reference to a shared key-value store.
-    pub fn of_shared(name: &SharedName) -> Self {
+    /// Creates a reference to a shared key-value store.
+    pub fn from_shared(name: &SharedName) -> Self {
         Self { url: Some(name.to_string()), ..Self::default() }
     }
 
-    /// The shared store that it refers to.
+    /// Returns the shared store that this entry refers to, if any.
     pub fn shared(&self) -> Option<SharedName> {
         self.url.as_ref().filter(|url| url.starts_with(SCHEME))?.parse().ok()
     }
@@ -122,12 +124,12 @@ impl StoreUse {
 
 #[doc(hidden)]
 impl ContainerUse {
-    /// A reference to a shared container.
-    pub fn of_shared(name: &SharedName) -> Self {
+    /// Creates a reference to a shared container.
+    pub fn from_shared(name: &SharedName) -> Self {
         Self { s3: Some(name.to_string()), ..Self::default() }
     }
 
-    /// The shared store that it refers to.
+    /// Returns the shared store that this entry refers to, if any.
     pub fn shared(&self) -> Option<SharedName> {
         self.s3.as_ref().filter(|url| url.starts_with(SCHEME))?.parse().ok()
     }
@@ -135,7 +137,7 @@ impl ContainerUse {
 
 #[doc(hidden)]
 impl Uses {
-    /// The shared stores that it refers to.
+    /// Returns all shared stores that the workload refers to.
     pub fn shared(&self) -> BTreeSet<SharedName> {
         let containers = self.containers.values().filter_map(ContainerUse::shared);
         self.all_stores().filter_map(StoreUse::shared).chain(containers).collect()
@@ -171,6 +173,6 @@ mod tests {
         for text in ["shared:", "shared:b--c.a", "shared:A", "shared:a.", "shared:a.b.c", "shared:-a"] {
             assert!(matches!(text.parse::<SharedName>(), Err(SharedNameError::Invalid(_))), "{text}");
         }
-        assert_eq!(SharedName::of_owner(&"shared--a---b".parse().unwrap()), None);
+        assert_eq!(SharedName::from_owner(&"shared--a---b".parse().unwrap()), None);
     }
 }

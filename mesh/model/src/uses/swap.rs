@@ -1,14 +1,14 @@
-//! Providers that an operator swapped, or is swapping, for those of the manifest.
+//! Replacement of the manifest's store and container providers by an operator.
 
 use super::{ContainerUse, StoreUse, Uses};
 use minicbor::{Decode, Encode};
 use std::collections::BTreeMap;
 
-/// The move of a key-value store to another provider.
+/// The migration of a key-value store to another provider.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 #[cbor(map)]
 pub struct Migration {
-    /// Drawn by the operator.
+    /// A random id chosen by the operator.
     #[n(0)]
     pub id: u64,
     /// The store's name.
@@ -17,84 +17,89 @@ pub struct Migration {
     /// The new provider.
     #[n(2)]
     pub to: StoreUse,
-    /// Whether the data goes along.
+    /// Whether the existing data is copied to the new provider.
     #[n(3)]
     pub copies: bool,
-    /// Whether the new provider may have keys, which are lost.
+    /// Whether the new provider may already contain keys. Those keys are lost.
     #[n(4)]
     pub overwrites: bool,
-    /// What nodes are to do.
+    /// The stage that the nodes should carry out.
     #[n(5)]
     pub stage: MigrationStage,
 }
 
-/// What the operator wants of the nodes that run the workload.
+/// The stage of a migration that the operator requests from the nodes that run the workload.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 #[cbor(index_only)]
 pub enum MigrationStage {
-    /// Try the providers; requests are not affected.
+    /// Test the providers. Requests are not affected.
     #[n(0)]
     Check,
-    /// Copy and cut over. From now on only the nodes know which provider holds.
+    /// Copy the data and cut over. From this stage on, only the nodes can determine which provider is
+    /// authoritative.
     #[n(1)]
     Copy,
-    /// Stay with the old provider, unless the cutover is done.
+    /// Keep the old provider, unless the cutover has already happened.
     #[n(2)]
     Cancel,
 }
 
-/// What the manifest says of stores and containers that have another provider.
+/// The manifest's original configuration of the stores and containers whose provider was swapped.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Default, Encode, Decode)]
 #[cbor(map)]
 #[non_exhaustive]
 pub struct Replaced {
-    /// Stores by name.
+    /// The original stores, keyed by name.
     #[n(0)]
     #[cbor(default)]
     pub stores: BTreeMap<String, StoreUse>,
-    /// Containers by name.
+    /// The original containers, keyed by name.
     #[n(1)]
     #[cbor(default)]
     pub containers: BTreeMap<String, ContainerUse>,
 }
 
 impl Replaced {
-    /// Whether all is as the manifest says.
+    /// Returns whether every provider is the one that the manifest specifies.
     pub fn is_empty(&self) -> bool {
         self.stores.is_empty() && self.containers.is_empty()
     }
 }
 
 impl Uses {
-    /// Gives a store another provider than its manifest's.
+    /// Replaces a store's provider, and records the manifest's original one.
     pub fn swap_store(&mut self, name: &str, to: StoreUse) {
-        swap(&mut self.stores, &mut self.replaced.stores, name, to);
+        swap_provider(&mut self.stores, &mut self.replaced.stores, name, to);
     }
 
-    /// The same for a container.
+    /// Replaces a container's provider, and records the manifest's original one.
     pub fn swap_container(&mut self, name: &str, to: ContainerUse) {
-        swap(&mut self.containers, &mut self.replaced.containers, name, to);
+        swap_provider(&mut self.containers, &mut self.replaced.containers, name, to);
     }
 
-    /// Keeps the swaps of what is deployed where this manifest still names the former place, whose data is stale.
+    /// Carries over each provider swap from `deployed` for which this manifest still specifies the old
+    /// provider, whose data is stale.
     pub fn keep_swaps(&mut self, deployed: &Self) {
         for (name, former) in &deployed.replaced.stores {
-            if self.stores.get(name).is_some_and(|named| is_former(named, former, deployed.stores.get(name)))
-                && let Some(now) = deployed.stores.get(name)
+            if self
+                .stores
+                .get(name)
+                .is_some_and(|specified| is_former_provider(specified, former, deployed.stores.get(name)))
+                && let Some(current) = deployed.stores.get(name)
             {
-                self.swap_store(name, now.clone());
+                self.swap_store(name, current.clone());
             }
         }
         for (name, former) in &deployed.replaced.containers {
             if self.containers.get(name) == Some(former)
-                && let Some(now) = deployed.containers.get(name)
+                && let Some(current) = deployed.containers.get(name)
             {
-                self.swap_container(name, now.clone());
+                self.swap_container(name, current.clone());
             }
         }
     }
 
-    /// Its swaps alone, which outlive the workload as its data does.
+    /// Returns only the provider swaps, which outlive a deleted workload as its data does.
     pub fn into_swaps(self) -> Self {
         let Self { mut stores, mut containers, replaced, .. } = self;
         stores.retain(|name, _| replaced.stores.contains_key(name));
@@ -102,23 +107,28 @@ impl Uses {
         Self { stores, containers, replaced, ..Self::default() }
     }
 
-    /// The part that outlives a deleted workload: its swaps, and its stores and containers in the mesh.
+    /// Returns the part that outlives a deleted workload: its provider swaps, and its stores and containers
+    /// in the mesh.
     #[doc(hidden)]
-    pub fn into_kept(self) -> Self {
-        let mut kept = self.clone().into_swaps();
-        kept.stores.extend(self.stores.into_iter().filter(|(_, store)| store.is_of_mesh()));
-        kept.containers.extend(self.containers.into_iter().filter(|(_, container)| container.mesh.is_some()));
-        kept
+    pub fn into_retained(self) -> Self {
+        let mut retained = self.clone().into_swaps();
+        retained.stores.extend(self.stores.into_iter().filter(|(_, store)| store.is_of_mesh()));
+        retained
+            .containers
+            .extend(self.containers.into_iter().filter(|(_, container)| container.mesh.is_some()));
+        retained
     }
 
-    /// What a container of the mesh may hold, also for requests that opened it before a swap.
+    /// Returns the size limit of a container in the mesh. Also finds a container whose provider was swapped,
+    /// for requests that opened it before the swap.
     pub fn mesh_container_bytes(&self, name: &str) -> Option<u64> {
         [&self.containers, &self.replaced.containers]
             .into_iter()
             .find_map(|containers| containers.get(name)?.mesh)
     }
 
-    /// The store of this name that the mesh keeps, also where data is only being copied into it.
+    /// Returns the mesh-replicated store with this name, including one that is only the target of a
+    /// migration.
     pub fn mesh_store(&self, name: &str) -> Option<&StoreUse> {
         let next = self.migration.iter().filter(|migration| migration.store == name);
         self.stores
@@ -129,22 +139,24 @@ impl Uses {
     }
 }
 
-/// Another size or login does not make a place that was left current again.
-fn is_former(named: &StoreUse, former: &StoreUse, now: Option<&StoreUse>) -> bool {
-    named == former || (named.url == former.url && now.is_some_and(|now| now.url != named.url))
+/// Returns whether `specified` refers to the provider that was swapped out. A different size limit or
+/// different credentials do not make that provider current again.
+fn is_former_provider(specified: &StoreUse, former: &StoreUse, current: Option<&StoreUse>) -> bool {
+    specified == former
+        || (specified.url == former.url && current.is_some_and(|current| current.url != specified.url))
 }
 
-fn swap<T: PartialEq>(
+fn swap_provider<T: PartialEq>(
     current: &mut BTreeMap<String, T>,
     replaced: &mut BTreeMap<String, T>,
     name: &str,
     to: T,
 ) {
-    let Some(place) = current.get_mut(name) else { return };
-    let before = std::mem::replace(place, to);
-    let of_manifest = replaced.remove(name).unwrap_or(before);
-    if of_manifest != *place {
-        replaced.insert(name.to_owned(), of_manifest);
+    let Some(entry) = current.get_mut(name) else { return };
+    let before = std::mem::replace(entry, to);
+    let original = replaced.remove(name).unwrap_or(before);
+    if original != *entry {
+        replaced.insert(name.to_owned(), original);
     }
 }
 
@@ -157,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn a_swap_holds_until_the_manifest_names_another_place() {
+    fn a_swap_persists_until_the_manifest_specifies_another_provider() {
         let manifest = |store| Uses { stores: [("s".to_owned(), store)].into(), ..Uses::default() };
         let mut deployed = manifest(store("a"));
         deployed.swap_store("s", store("b"));

@@ -12,7 +12,7 @@ pub(crate) enum StoreError {
     #[error("it cannot be opened at {}: {cause}", .dir.display())]
     Open { dir: PathBuf, cause: String },
     /// A later attempt may succeed.
-    #[error("it ended when a write failed, and is opened anew in a moment")]
+    #[error("it stopped after a failed write and will be reopened shortly")]
     Reopening,
     #[error("its garbage collector stopped")]
     CollectorStopped,
@@ -47,7 +47,7 @@ impl From<StoreError> for FetchError {
 /// Why a peer's request for a blob was not served.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum ServeError {
-    #[error("no request came")]
+    #[error("timed out waiting for the request")]
     NoRequest,
     #[error("denied")]
     Denied,

@@ -1,7 +1,7 @@
 //! Deletes blobs that are unused or damaged.
 
 use super::error::StoreError;
-use super::{BlobStore, native};
+use super::{BlobStore, to_iroh_hash};
 use futures::StreamExt;
 use iroh_blobs::api::blobs::{BlobStatus, EncodedItem};
 use iroh_blobs::protocol::ChunkRanges;
@@ -14,48 +14,48 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::sync::OwnedMutexGuard;
 
-/// One node of a blob's hash tree: two hashes.
+/// Size of one node of a blob's hash tree, which holds two hashes.
 const TREE_NODE_BYTES: u64 = 64;
-/// The error number of an unreadable sector.
+/// The OS error number for an unreadable sector.
 const EIO: i32 = 5;
 
-/// When each blob was last used or referenced. A sweep holds the lock, so a caller that has recorded a use either
-/// protects the blob or finds it already gone.
+/// The time at which each blob was last used or referenced. Garbage collection holds the lock, so a caller
+/// that has recorded a use either protects the blob or finds it already deleted.
 pub(super) type LastUses = Arc<tokio::sync::Mutex<BTreeMap<Hash, Instant>>>;
 
 /// The results of verification since the store was opened.
 #[derive(Default)]
-pub(super) struct Integrity(Mutex<Findings>);
+pub(super) struct Integrity(Mutex<IntegrityState>);
 
 #[derive(Default)]
-struct Findings {
+struct IntegrityState {
     verified: BTreeSet<Hash>,
-    /// A read failed; the cause may be damage.
+    /// Blobs that could not be read, and may be damaged.
     suspect: BTreeSet<Hash>,
-    /// Deleted as damaged and not replaced yet, with their sizes.
+    /// Blobs that were deleted as damaged and are not replaced yet, with their sizes.
     discarded: BTreeMap<Hash, u64>,
 }
 
 impl Integrity {
-    fn findings(&self) -> MutexGuard<'_, Findings> {
+    fn state(&self) -> MutexGuard<'_, IntegrityState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub fn is_verified(&self, hash: Hash) -> bool {
-        self.findings().verified.contains(&hash)
+        self.state().verified.contains(&hash)
     }
 
     pub fn mark_verified(&self, hash: Hash) {
-        let mut findings = self.findings();
-        findings.verified.insert(hash);
-        findings.suspect.remove(&hash);
-        findings.discarded.remove(&hash);
+        let mut state = self.state();
+        state.verified.insert(hash);
+        state.suspect.remove(&hash);
+        state.discarded.remove(&hash);
     }
 
     pub fn mark_suspect(&self, hash: Hash) {
-        let mut findings = self.findings();
-        findings.verified.remove(&hash);
-        findings.suspect.insert(hash);
+        let mut state = self.state();
+        state.verified.remove(&hash);
+        state.suspect.insert(hash);
     }
 }
 
@@ -65,17 +65,20 @@ impl BlobStore {
         self.last_uses.lock().await.insert(hash, Instant::now());
     }
 
-    /// Whether a blob is complete and matches its hash. A damaged one is deleted. The caller holds the blob's lock.
+    /// Returns whether a blob is complete and matches its hash, and deletes it if it is damaged. The caller
+    /// must hold the blob's lock.
     pub(super) async fn verify(&self, hash: Hash) -> Result<bool, StoreError> {
-        let BlobStatus::Complete { size } = self.store.status(native(hash)).await? else { return Ok(false) };
+        let BlobStatus::Complete { size } = self.store.status(to_iroh_hash(hash)).await? else {
+            return Ok(false);
+        };
         if self.integrity.is_verified(hash) {
             return Ok(true);
         }
-        let mut read = self.read_through(hash).await;
+        let mut read = self.read_and_verify(hash).await;
         if read.is_err() {
             // A store that stops during a read reports the same error as a truncated file.
-            self.store.revive().await?;
-            read = self.read_through(hash).await;
+            self.store.reopen_if_failed().await?;
+            read = self.read_and_verify(hash).await;
         }
         let Err(error) = read else {
             self.integrity.mark_verified(hash);
@@ -84,7 +87,7 @@ impl BlobStore {
         // This may be the last copy: running out of file descriptors must not delete it.
         let is_damaged = matches!(error.kind(), io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof)
             || error.raw_os_error() == Some(EIO)
-            || self.lacks_file(hash, size);
+            || self.is_file_missing(hash, size);
         if !is_damaged {
             return Err(StoreError::Unreadable { hash, error });
         }
@@ -95,14 +98,14 @@ impl BlobStore {
             return Ok(false);
         }
         self.delete(&BTreeSet::from([hash]), &stored, last_uses).await?;
-        self.integrity.findings().discarded.insert(hash, size);
+        self.integrity.state().discarded.insert(hash, size);
         Ok(false)
     }
 
-    async fn read_through(&self, hash: Hash) -> io::Result<()> {
-        let items = self.store.now().blobs().export_bao(native(hash), ChunkRanges::all()).stream();
+    async fn read_and_verify(&self, hash: Hash) -> io::Result<()> {
+        let items = self.store.current().blobs().export_bao(to_iroh_hash(hash), ChunkRanges::all()).stream();
         let mut items = std::pin::pin!(items);
-        // A stream that is cut short ends with an error.
+        // A truncated stream ends with an error.
         while let Some(item) = items.next().await {
             if let EncodedItem::Error(error) = item {
                 return Err(error.into());
@@ -111,38 +114,44 @@ impl BlobStore {
         Ok(())
     }
 
-    /// Whether a file of a complete blob is missing. Small contents and hash trees are in the index instead.
-    fn lacks_file(&self, hash: Hash, size: u64) -> bool {
+    /// Returns whether a file of a complete blob is missing. Small contents and hash trees are stored in the
+    /// index instead of in files.
+    fn is_file_missing(&self, hash: Hash, size: u64) -> bool {
         let tree_bytes = size.div_ceil(IROH_BLOCK_SIZE.bytes() as u64).saturating_sub(1) * TREE_NODE_BYTES;
         let is_missing = |path: &Path| matches!(path.try_exists(), Ok(false));
-        let (options, hash) = (&self.options, native(hash));
+        let (options, hash) = (&self.options, to_iroh_hash(hash));
         (!options.is_inlined_data(size) && is_missing(&options.path.data_path(&hash)))
             || (!options.is_inlined_outboard(tree_bytes) && is_missing(&options.path.outboard_path(&hash)))
     }
 
-    /// Verifies the blobs of failed reads. Returns the damaged blobs that are not replaced yet, with their sizes.
-    pub(crate) async fn damaged(&self) -> BTreeMap<Hash, u64> {
-        let suspect = std::mem::take(&mut self.integrity.findings().suspect);
+    /// Verifies the blobs whose reads failed. Returns the damaged blobs that are not replaced yet, with their
+    /// sizes.
+    pub(crate) async fn find_damaged(&self) -> BTreeMap<Hash, u64> {
+        let suspect = std::mem::take(&mut self.integrity.state().suspect);
         for hash in suspect {
             if let Err(error) = self.has(hash).await {
                 tracing::warn!(error = error.to_string(), "a blob could not be verified");
             }
         }
-        self.integrity.findings().discarded.clone()
+        self.integrity.state().discarded.clone()
     }
 
     /// Deletes the blobs that were neither in `live` nor used for `grace`, and returns their number.
-    pub(crate) async fn collect(&self, live: &BTreeSet<Hash>, grace: Duration) -> Result<usize, StoreError> {
+    pub(crate) async fn collect_garbage(
+        &self,
+        live: &BTreeSet<Hash>,
+        grace: Duration,
+    ) -> Result<usize, StoreError> {
         let mut last_uses = Arc::clone(&self.last_uses).lock_owned().await;
         let (stored, now) = (self.list().await?, Instant::now());
-        for hash in self.fetching().into_iter().chain(stored.intersection(live).copied()) {
+        for hash in self.locked_blobs().into_iter().chain(stored.intersection(live).copied()) {
             last_uses.insert(hash, now);
         }
         let mut is_expired = |hash: &Hash| now - *last_uses.entry(*hash).or_insert(now) >= grace;
         let expired: BTreeSet<Hash> = stored.difference(live).copied().filter(&mut is_expired).collect();
         last_uses
             .retain(|hash, used| now - *used < grace || (stored.contains(hash) && !expired.contains(hash)));
-        self.integrity.findings().discarded.retain(|hash, _| live.contains(hash));
+        self.integrity.state().discarded.retain(|hash, _| live.contains(hash));
 
         let known: BTreeSet<Hash> = stored.iter().chain(live).chain(last_uses.keys()).copied().collect();
         let directory = self.options.path.data_path.clone();
@@ -155,11 +164,12 @@ impl BlobStore {
     }
 
     async fn list(&self) -> Result<BTreeSet<Hash>, StoreError> {
-        self.store.revive().await?;
-        let store = self.store.now();
+        self.store.reopen_if_failed().await?;
+        let store = self.store.current();
         let hashes = store.blobs().list().hashes().await.map_err(StoreError::other)?;
-        // A store that fails meanwhile, as on a full disk, returns an empty list and no error.
-        store.blobs().status(native(Hash([0; 32]))).await.map_err(StoreError::other)?;
+        // A store that fails during the listing, for example on a full disk, returns an empty list and no
+        // error.
+        store.blobs().status(to_iroh_hash(Hash([0; 32]))).await.map_err(StoreError::other)?;
         Ok(hashes.into_iter().map(|hash| Hash(*hash.as_bytes())).collect())
     }
 
@@ -171,13 +181,13 @@ impl BlobStore {
     ) -> Result<(), StoreError> {
         // A blob that is being added or fetched may enter the index after `stored` was listed.
         let others = stored.iter().chain(last_uses.keys()).filter(|hash| !hashes.contains(hash));
-        let keep: HashSet<_> = others.copied().map(native).collect();
-        self.integrity.findings().verified.retain(|hash| !hashes.contains(hash));
+        let keep: HashSet<_> = others.copied().map(to_iroh_hash).collect();
+        self.integrity.state().verified.retain(|hash| !hashes.contains(hash));
         self.store.sweeper().sweep(keep, last_uses).await
     }
 }
 
-/// Removes old files that the index does not know. A crash or a full disk leaves them behind.
+/// Removes old files that are not in the index. A crash or a full disk leaves them behind.
 fn remove_orphans(directory: &Path, known: &BTreeSet<Hash>, grace: Duration) {
     for entry in std::fs::read_dir(directory).into_iter().flatten().flatten() {
         let path = entry.path();

@@ -1,7 +1,8 @@
 //! Runs the garbage collector of iroh-blobs on demand.
 //!
-//! The library deletes blobs only from its own periodic task, which calls back for the set to keep. Here the period
-//! is zero and the callback waits for a request. Its next call shows that the previous sweep has finished.
+//! The library deletes blobs only from its own periodic task, which invokes a callback to get the set to
+//! keep. This module sets the period to zero and makes the callback wait for a request. The next invocation
+//! of the callback shows that the previous sweep has finished.
 
 use super::error::StoreError;
 use iroh_blobs::Hash;
@@ -11,24 +12,24 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Mutex, mpsc, oneshot};
 
-/// A value that lives until the sweep has finished, even if its caller is cancelled.
+/// A value that is held until the sweep has finished, even if the caller is cancelled.
 type Guard = Box<dyn Send + Sync>;
 
-struct Request {
+struct SweepRequest {
     keep: HashSet<Hash>,
     done: oneshot::Sender<()>,
     _guard: Guard,
 }
 
-/// Sends requests to the collector of one store.
+/// A handle that triggers garbage collection in one store.
 #[derive(Clone)]
-pub(super) struct Sweeper(mpsc::Sender<Request>);
+pub(super) struct Sweeper(mpsc::Sender<SweepRequest>);
 
 impl Sweeper {
-    /// A sweeper, and the configuration for its store.
+    /// Creates a sweeper, and the garbage collector configuration to pass to its store.
     pub fn new() -> (Self, GcConfig) {
-        let (sender, requests) = mpsc::channel::<Request>(1);
-        let state = Arc::new(Mutex::new((requests, None::<Request>)));
+        let (sender, requests) = mpsc::channel::<SweepRequest>(1);
+        let state = Arc::new(Mutex::new((requests, None::<SweepRequest>)));
         let config = GcConfig {
             interval: Duration::ZERO,
             add_protected: Some(Arc::new(move |keep: &mut HashSet<Hash>| {
@@ -60,7 +61,7 @@ impl Sweeper {
     ) -> Result<(), StoreError> {
         let (done, finished) = oneshot::channel();
         self.0
-            .send(Request { keep, done, _guard: Box::new(guard) })
+            .send(SweepRequest { keep, done, _guard: Box::new(guard) })
             .await
             .map_err(|_| StoreError::CollectorStopped)?;
         finished.await.map_err(|_| StoreError::CollectorStopped)

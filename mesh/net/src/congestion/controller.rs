@@ -5,7 +5,7 @@
 //! the window. It reads no clock and draws no random numbers.
 
 use super::rate::DeliveryRate;
-use super::samples::Samples;
+use super::samples::RttSamples;
 use quinn::congestion::Controller;
 use quinn_proto::RttEstimator;
 use std::any::Any;
@@ -14,60 +14,64 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-/// How often a busy flow drains the queue to measure the RTT again.
+/// Interval at which a busy flow drains the bottleneck's queue to remeasure the RTT.
 pub(super) const DRAIN_PERIOD: Duration = Duration::from_secs(10);
-/// The shortest drain. It covers the clock offset between nodes that share a bottleneck.
+/// Minimum duration of a drain. It covers the clock offset between nodes that share a bottleneck.
 const DRAIN_HOLD_MIN: Duration = Duration::from_millis(100);
-/// The share of the BDP that is in flight during a drain.
+/// The fraction of the bandwidth-delay product that is in flight during a drain.
 const DRAIN_GAIN: f64 = 0.75;
-/// A drain that changes the base RTT by a factor outside this range is repeated: a queue may be left.
+/// If a drain changes the base RTT by a factor outside this range, a queue may remain and the drain is
+/// repeated.
 const DRAIN_SETTLED: Range<f64> = 0.8..1.5;
 /// A mean RTT above this multiple of the lowest sample is attributed to a queue, not to jitter.
 const JITTER_MAX: f64 = 1.5;
-/// When the bandwidth estimate falls to this share, the cause may be a longer RTT: drain early.
+/// If the bandwidth estimate falls to this fraction of its peak, the RTT may have grown, so the flow drains
+/// early.
 const COLLAPSED_RATE: f64 = 0.25;
-/// Shorter RTTs are dominated by scheduling and batching in the two hosts.
+/// Lower limit of the modelled RTT. Shorter RTTs are dominated by scheduling and batching in the two hosts.
 const RTT_FLOOR: Duration = Duration::from_millis(5);
 
 const INITIAL_PACKETS: u64 = 10;
 const MIN_PACKETS: u64 = 4;
-/// quinn closes a connection when a stream has more than 1,024 gaps. It takes two packets to make one.
+/// Maximum window in packets. quinn closes a connection when a stream has more than 1,024 gaps, and each gap
+/// takes two packets.
 const PACKETS_MAX: u64 = 2048;
-/// Startup ends when the RTT has grown by this share.
+/// Startup ends when the RTT has grown by this fraction.
 const STARTUP_DELAY_MAX: f64 = 0.125;
 /// Below this window, startup adds two bytes per acknowledged byte instead of one.
 const FAST_STARTUP_BYTES: u64 = 512 * 1024;
-/// The queue that a flow aims for is the geometric mean of this and its BDP.
+/// The target queue size of a flow is the geometric mean of this value and the flow's bandwidth-delay
+/// product.
 const QUEUE_SCALE_BYTES: f64 = 16.0 * 1024.0;
-/// The queue of a longer path is sized as if it had this RTT.
+/// Maximum RTT used to size the target queue. Paths with a longer RTT are treated as having this one.
 const QUEUE_RTT_MAX: Duration = Duration::from_millis(200);
-/// Sustained loss of up to this share of the delivered bytes counts as random.
+/// Sustained loss of up to this fraction of the delivered bytes is treated as random loss, not congestion.
 const LOSS_TOLERANCE: f64 = 0.04;
-/// So does a burst of up to this share of the window, plus three packets.
+/// A burst loss of up to this fraction of the window, plus three packets, is treated as random loss.
 const LOSS_BURST: f64 = 0.02;
-/// After congestion loss, the window is this share of the bytes that the path delivered in one RTT.
+/// After congestion loss, the window is this fraction of the bytes that the path delivered in one RTT.
 const LOSS_BACKOFF: f64 = 0.9;
-/// quinn sends loss probes beyond the window, two per timeout.
+/// Maximum number of loss probes assumed in flight beyond the window. quinn sends two per timeout.
 const PROBE_PACKETS_MAX: u64 = 64;
 
-/// The controller of one connection. Clones share the restart request and nothing else.
+/// The congestion controller of one connection. Clones share only the restart flag.
 #[derive(Debug, Clone)]
 pub(super) struct BdpController {
     restart_requested: Arc<AtomicBool>,
     mtu: u64,
     next_drain: Instant,
-    /// An upper estimate: quinn reports the exact number only with an acknowledgement.
+    /// An upper estimate of the bytes in flight. quinn reports the exact number only with an acknowledgement.
     in_flight: u64,
     in_flight_at_ack: u64,
     /// Bytes in flight on earlier paths. They do not count against the window of this path.
     stale_bytes: u64,
-    /// The packets of the acknowledgement that quinn is reporting.
-    batch: Acked,
-    path: Path,
+    /// The packets covered by the acknowledgement that quinn is currently reporting.
+    batch: AckBatch,
+    path: PathModel,
 }
 
 impl BdpController {
-    /// Periodic drains start at `first_drain` and at multiples of [`DRAIN_PERIOD`] after it.
+    /// Creates a controller whose periodic drains start at `first_drain` and repeat every [`DRAIN_PERIOD`].
     pub(super) fn new(now: Instant, mtu: u64, first_drain: Instant) -> Self {
         Self {
             restart_requested: Arc::default(),
@@ -76,12 +80,12 @@ impl BdpController {
             in_flight: 0,
             in_flight_at_ack: 0,
             stale_bytes: 0,
-            batch: Acked::default(),
-            path: Path::new(now, INITIAL_PACKETS * mtu),
+            batch: AckBatch::default(),
+            path: PathModel::new(now, INITIAL_PACKETS * mtu),
         }
     }
 
-    /// Makes this controller, or the one that it was cloned from, forget the path.
+    /// Requests that this controller, or the one that it was cloned from, discard its model of the path.
     pub(super) fn request_restart(&self) {
         self.restart_requested.store(true, Ordering::Relaxed);
     }
@@ -90,8 +94,8 @@ impl BdpController {
         if self.restart_requested.load(Ordering::Relaxed) {
             self.restart_requested.store(false, Ordering::Relaxed);
             self.stale_bytes = self.in_flight;
-            self.batch = Acked::default();
-            self.path = Path::new(now, self.initial_window());
+            self.batch = AckBatch::default();
+            self.path = PathModel::new(now, self.initial_window());
         }
     }
 
@@ -106,7 +110,7 @@ impl BdpController {
 impl Controller for BdpController {
     fn on_sent(&mut self, now: Instant, bytes: u64, _: u64) {
         self.restart_if_requested(now);
-        // `bytes` includes packets that only acknowledge, which are never in flight.
+        // `bytes` includes ACK-only packets, which never count as in flight.
         let possible = self.window().max(self.in_flight_at_ack) + PROBE_PACKETS_MAX * self.mtu;
         self.in_flight = (self.in_flight + bytes).min(possible);
         self.path.rate.on_sent(now, self.path.rtt());
@@ -124,7 +128,7 @@ impl Controller for BdpController {
             if app_limited && self.path.base_rtt.is_some() { elapsed.min(rtt.get()) } else { elapsed };
         self.batch.bytes += bytes;
         self.batch.rtt.add(sample);
-        self.batch.newest = Some(Newest { sent, rtt: elapsed, smoothed_rtt: rtt.get() });
+        self.batch.newest = Some(NewestAcked { sent, rtt: elapsed, smoothed_rtt: rtt.get() });
         self.path.on_rtt_sample(sent, sample);
     }
 
@@ -163,7 +167,7 @@ impl Controller for BdpController {
         }
         if is_persistent {
             self.stale_bytes = 0;
-            self.path = Path::new(now, MIN_PACKETS * self.mtu);
+            self.path = PathModel::new(now, MIN_PACKETS * self.mtu);
         } else {
             self.path.on_loss(now, sent, lost_bytes, self.mtu);
         }
@@ -195,9 +199,9 @@ impl Controller for BdpController {
     }
 }
 
-/// The model of the current path, and the window that follows from it.
+/// The model of the current path, and the congestion window derived from it.
 #[derive(Debug, Clone)]
-struct Path {
+struct PathModel {
     /// Packets sent before this time carry no information about this path.
     since: Instant,
     phase: Phase,
@@ -206,14 +210,14 @@ struct Path {
     /// The RTT without this flow's queue. After startup it is a mean, so that it includes jitter.
     base_rtt: Option<Duration>,
     lowest_rtt: Duration,
-    /// Lost bytes beyond [`LOSS_TOLERANCE`]: a leaky bucket that acknowledged bytes empty.
+    /// Lost bytes in excess of [`LOSS_TOLERANCE`], as a leaky bucket that acknowledged bytes drain.
     excess_loss: f64,
     round: Round,
     previous_round_was_busy: bool,
     /// The highest bandwidth estimate since the last drain.
     peak_rate: f64,
     /// The RTT of the packets sent during the current drain.
-    drained_rtt: Samples,
+    drained_rtt: RttSamples,
     ceiling: Option<Ceiling>,
 }
 
@@ -230,10 +234,11 @@ enum Phase {
 #[derive(Debug, Clone, Copy)]
 struct Drain {
     window: u64,
-    /// The highest base RTT that this drain may set. Other flows are not draining at the same time,
-    /// unless it is periodic, and their queues must not raise the base RTT again and again.
+    /// The highest base RTT that this drain may set. Except in a periodic drain, other flows are not draining
+    /// at the same time, and their queues must not raise the base RTT repeatedly.
     base_rtt_max: Duration,
-    /// From when until when the window is held, once the bytes in flight have fallen to it.
+    /// The start and end of the period for which the window is held. Set once the bytes in flight have fallen
+    /// to the window.
     hold: Option<(Instant, Instant)>,
 }
 
@@ -241,29 +246,29 @@ struct Drain {
 #[derive(Debug, Clone, Copy)]
 struct Ceiling {
     bytes: u64,
-    /// The next increase. It grows by half with every round without congestion.
+    /// The size of the next increase. It grows by half with every round without congestion.
     step: u64,
     since: Instant,
 }
 
-/// A round ends when a packet that was sent after its start is acknowledged.
+/// Statistics of one round trip. A round ends when a packet sent after its start is acknowledged.
 #[derive(Debug, Clone, Copy)]
 struct Round {
     start: Instant,
-    /// Whether the window limited the sender. Other rounds cannot show that bandwidth fell.
+    /// Whether the window limited the sender. Only such rounds can show that the bandwidth fell.
     is_busy: bool,
     acked_bytes: u64,
     lost_bytes: u64,
-    rtt: Samples,
+    rtt: RttSamples,
 }
 
 impl Round {
     fn new(start: Instant) -> Self {
-        Self { start, is_busy: false, acked_bytes: 0, lost_bytes: 0, rtt: Samples::default() }
+        Self { start, is_busy: false, acked_bytes: 0, lost_bytes: 0, rtt: RttSamples::default() }
     }
 }
 
-impl Path {
+impl PathModel {
     fn new(now: Instant, window: u64) -> Self {
         Self {
             since: now,
@@ -276,7 +281,7 @@ impl Path {
             round: Round::new(now),
             previous_round_was_busy: false,
             peak_rate: 0.0,
-            drained_rtt: Samples::default(),
+            drained_rtt: RttSamples::default(),
             ceiling: None,
         }
     }
@@ -297,7 +302,7 @@ impl Path {
         }
     }
 
-    fn measure(&mut self, now: Instant, batch: &Acked, newest: Newest, is_busy: bool) {
+    fn measure(&mut self, now: Instant, batch: &AckBatch, newest: NewestAcked, is_busy: bool) {
         self.rate.on_acked(now, newest.sent, batch.bytes);
         if matches!(self.phase, Phase::Startup) {
             self.lower_base_rtt(newest.rtt);
@@ -330,7 +335,7 @@ impl Path {
         }
     }
 
-    fn continue_startup(&mut self, acked_bytes: u64, newest: Newest, mtu: u64) {
+    fn continue_startup(&mut self, acked_bytes: u64, newest: NewestAcked, mtu: u64) {
         if !(self.round.is_busy || self.previous_round_was_busy) {
             return;
         }
@@ -357,7 +362,7 @@ impl Path {
         let rtt = self.lowest_rtt.clamp(self.rtt() / 4, self.rtt()).max(RTT_FLOOR);
         let window = (DRAIN_GAIN * self.rate.recent() * rtt.as_secs_f64()) as u64;
         self.phase = Phase::Drain(Drain { window, base_rtt_max, hold: None });
-        self.drained_rtt = Samples::default();
+        self.drained_rtt = RttSamples::default();
     }
 
     fn continue_drain(&mut self, now: Instant, drain: Drain, sent: Instant, in_flight: u64) {
@@ -378,7 +383,8 @@ impl Path {
                     self.start_drain(self.rtt());
                 }
             }
-            // The samples are on their way, so the window can open before they arrive.
+            // The packets for the RTT samples have been sent, so the window can open before they are
+            // acknowledged.
             Some((_, until)) if now > until => {
                 self.phase = Phase::Drain(Drain { window: u64::MAX, ..drain });
             }
@@ -386,7 +392,7 @@ impl Path {
         }
     }
 
-    /// `lost_bytes` is zero for an ECN mark, which always means congestion.
+    /// Handles a congestion event. `lost_bytes` is zero for an ECN mark, which always means congestion.
     fn on_loss(&mut self, now: Instant, sent: Instant, lost_bytes: u64, mtu: u64) {
         if self.ceiling.is_some_and(|ceiling| sent <= ceiling.since) {
             return;
@@ -416,7 +422,8 @@ impl Path {
         self.window = wanted.min(ceiling).clamp(MIN_PACKETS * mtu, PACKETS_MAX * mtu);
     }
 
-    /// A smaller flow queues more in proportion to its size, so flows converge to equal shares.
+    /// Returns the steady-state window. A smaller flow queues more in proportion to its size, so flows
+    /// converge to equal shares.
     fn steady_window(&self, mtu: u64) -> u64 {
         let rate = self.rate.max();
         let queue_max = rate * self.rtt().min(QUEUE_RTT_MAX).as_secs_f64();
@@ -426,15 +433,15 @@ impl Path {
 }
 
 #[derive(Debug, Clone, Default)]
-struct Acked {
+struct AckBatch {
     bytes: u64,
-    rtt: Samples,
-    newest: Option<Newest>,
+    rtt: RttSamples,
+    newest: Option<NewestAcked>,
 }
 
-/// The newest packet of an acknowledgement.
+/// The most recently sent packet that an acknowledgement covers.
 #[derive(Debug, Clone, Copy)]
-struct Newest {
+struct NewestAcked {
     sent: Instant,
     rtt: Duration,
     smoothed_rtt: Duration,

@@ -1,4 +1,4 @@
-//! Real QUIC connections over one emulated bottleneck, in virtual time.
+//! A test harness that runs real QUIC connections over one emulated bottleneck, in virtual time.
 
 use crate::limit::LINK_WINDOW_BYTES;
 use crate::tls::{Tls, server_name};
@@ -15,12 +15,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 const HEARTBEAT_PERIOD: Duration = Duration::from_millis(100);
-/// The emulator adds the QUIC header, which real packets already have.
-const COUNTED_TWICE: u32 = Overhead::DATAGRAM as u32 - 28;
+/// Size of the QUIC header, which the emulator adds although real packets already include it.
+const DOUBLE_COUNTED_BYTES: u32 = Overhead::DATAGRAM as u32 - 28;
 static PAYLOAD: [u8; 64 * 1024] = [0; 64 * 1024];
 
-/// A link without jitter, and with a queue of 1 MiB.
-pub(super) fn line(rtt_ms: u64, mbit_per_s: u64, loss_ppm: u32) -> LinkModel {
+/// Returns a link model with no jitter and a 1 MiB queue.
+pub(super) fn link_model(rtt_ms: u64, mbit_per_s: u64, loss_ppm: u32) -> LinkModel {
     LinkModel::wan()
         .delay(Duration::from_micros(rtt_ms * 500))
         .jitter(Duration::ZERO)
@@ -28,8 +28,8 @@ pub(super) fn line(rtt_ms: u64, mbit_per_s: u64, loss_ppm: u32) -> LinkModel {
         .loss(Loss::independent(loss_ppm))
 }
 
-/// Flows whose senders are all on one side of the link.
-pub(super) struct World {
+/// A simulation of flows over one link, with all senders on the same side.
+pub(super) struct Simulation {
     seed: u64,
     origin: Instant,
     pub(super) now: Duration,
@@ -49,7 +49,7 @@ pub(super) struct Policer {
 /// One connection. It carries a heartbeat every 100 ms, and a bulk stream on request.
 pub(super) struct Flow {
     /// The sender, then the receiver.
-    ends: [End; 2],
+    ends: [FlowEnd; 2],
     stream: Option<StreamId>,
     incoming: Option<StreamId>,
     next_heartbeat: Duration,
@@ -59,18 +59,18 @@ pub(super) struct Flow {
     pub(super) heartbeat_delays: Vec<Duration>,
 }
 
-struct End {
+struct FlowEnd {
     endpoint: Endpoint,
     connection: Option<(ConnectionHandle, Connection)>,
 }
 
-impl World {
+impl Simulation {
     pub(super) fn new(seed: u64, link: LinkModel) -> Self {
         let emulator = Emulator::new(seed, Uniform::new(link));
         Self { seed, origin: Instant::now(), now: Duration::ZERO, emulator, policer: None, flows: Vec::new() }
     }
 
-    /// Adds a flow with the product's configuration, and waits for its handshake.
+    /// Adds a flow with the production configuration, and waits for its handshake.
     pub(super) fn connect(&mut self) -> usize {
         self.connect_with(|_| {})
     }
@@ -87,7 +87,7 @@ impl World {
         let mut client = ClientConfig::new(tls.client);
         client.transport_config(Arc::new(transport));
         let seed = Some([(self.seed as u8).wrapping_add(index as u8); 32]);
-        let mut ends = [None, Some(Arc::new(server))].map(|server| End {
+        let mut ends = [None, Some(Arc::new(server))].map(|server| FlowEnd {
             endpoint: Endpoint::new(Arc::new(EndpointConfig::default()), server, true, seed),
             connection: None,
         });
@@ -133,13 +133,13 @@ impl World {
     pub(super) fn transfer(&mut self, flow: usize, bytes: u64) -> f64 {
         let (start, before) = (self.now, self.flows[flow].received_bytes);
         self.flows[flow].unsent_bytes += bytes;
-        self.run_until(start + Duration::from_secs(120), |world| {
-            world.flows[flow].received_bytes >= before + bytes
+        self.run_until(start + Duration::from_secs(120), |sim| {
+            sim.flows[flow].received_bytes >= before + bytes
         });
         mbit_per_s(self.flows[flow].received_bytes - before, self.now - start)
     }
 
-    /// Runs for `duration`, and returns each flow's goodput in Mbit/s. Only heartbeats of this time are kept.
+    /// Runs for `duration`, and returns each flow's goodput in Mbit/s. Discards earlier heartbeat delays.
     pub(super) fn measure(&mut self, duration: Duration) -> Vec<f64> {
         let before: Vec<u64> = self.flows.iter().map(|flow| flow.received_bytes).collect();
         self.flows.iter_mut().for_each(|flow| flow.heartbeat_delays.clear());
@@ -151,7 +151,7 @@ impl World {
             .collect()
     }
 
-    /// Returns whether `is_done` held before the deadline.
+    /// Runs until `is_done` returns true or the deadline passes. Returns whether `is_done` returned true.
     pub(super) fn run_until(&mut self, deadline: Duration, is_done: impl Fn(&Self) -> bool) -> bool {
         loop {
             self.step();
@@ -184,7 +184,7 @@ impl World {
                     if from == 0 && self.policer.as_mut().is_some_and(|p| !p.admits(self.now, packet.len())) {
                         continue;
                     }
-                    let bytes = (packet.len() as u32).saturating_sub(COUNTED_TWICE);
+                    let bytes = (packet.len() as u32).saturating_sub(DOUBLE_COUNTED_BYTES);
                     self.emulator
                         .send(mono, Parcel::new(from, 1 - from, Care::Lossy, bytes, (index, packet)));
                 }
@@ -220,7 +220,7 @@ impl Flow {
         &mut self.ends[0].connection.as_mut().expect("the sender dials").1
     }
 
-    /// The share of the sender's packets that were lost.
+    /// Returns the fraction of the sender's packets that were lost.
     pub(super) fn loss(&mut self) -> f64 {
         let path = self.sender().stats().path;
         path.lost_packets as f64 / path.sent_packets as f64
@@ -272,7 +272,7 @@ impl Flow {
     }
 }
 
-impl End {
+impl FlowEnd {
     fn receive(&mut self, now: Instant, from: SocketAddr, packet: &[u8]) {
         let mut response = Vec::new();
         match self.endpoint.handle(now, from, None, None, BytesMut::from(packet), &mut response) {

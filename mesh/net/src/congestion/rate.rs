@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-/// The estimate is the highest rate of this many busy rounds.
+/// Number of busy rounds over which the maximum rate is taken as the bandwidth estimate.
 const ROUNDS: usize = 8;
 const MARKS_PER_RTT: u32 = 16;
 const MARKS_MAX: usize = 64;
@@ -21,17 +21,17 @@ pub(super) struct DeliveryRate {
 }
 
 impl DeliveryRate {
-    /// The bandwidth estimate.
+    /// Returns the bandwidth estimate.
     pub(super) fn max(&self) -> f64 {
         self.rounds.iter().copied().fold(self.this_round, f64::max)
     }
 
-    /// The highest rate of this round and the previous one.
+    /// Returns the highest rate of the current and the previous round.
     pub(super) fn recent(&self) -> f64 {
         self.this_round.max(self.rounds[0])
     }
 
-    /// Bytes that were acknowledged while the last acknowledged packet was in flight.
+    /// Returns the number of bytes that were acknowledged while the last acknowledged packet was in flight.
     pub(super) fn last_flight_bytes(&self) -> u64 {
         self.last_flight_bytes
     }
@@ -45,7 +45,7 @@ impl DeliveryRate {
         self.marks.push_back((now, self.acked_bytes));
     }
 
-    /// Takes one acknowledgement of `bytes`, whose newest packet left at `sent`.
+    /// Records an acknowledgement of `bytes` whose newest packet was sent at `sent`.
     pub(super) fn on_acked(&mut self, now: Instant, sent: Instant, bytes: u64) {
         self.acked_bytes = self.acked_bytes.saturating_add(bytes);
         while self.marks.get(1).is_some_and(|(at, _)| *at <= sent) {
@@ -59,8 +59,8 @@ impl DeliveryRate {
         self.this_round = self.this_round.max(rate);
     }
 
-    /// Ends a busy round that took as long as `weight` rounds take on an empty path. Counting it
-    /// that often expires a stale estimate sooner when the estimate has built a long queue.
+    /// Ends a busy round that lasted `weight` times the RTT of an empty path. The round is counted `weight`
+    /// times, so that an overestimate that has built a long queue expires sooner.
     pub(super) fn end_round(&mut self, weight: usize) {
         let weight = weight.clamp(1, ROUNDS);
         self.rounds.rotate_right(weight);

@@ -2,20 +2,20 @@
 
 use std::time::Duration;
 
-/// The mean and the minimum of some samples.
+/// The mean and the minimum of a set of round-trip time samples.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Samples {
+pub(super) struct RttSamples {
     sum: Duration,
     count: u32,
     lowest: Duration,
 }
 
-impl Samples {
+impl RttSamples {
     pub(super) fn mean(self) -> Option<Duration> {
         self.sum.checked_div(self.count)
     }
 
-    /// [`Duration::MAX`] if there are no samples.
+    /// Returns the lowest sample, or [`Duration::MAX`] if there are none.
     pub(super) fn lowest(self) -> Duration {
         self.lowest
     }
@@ -31,7 +31,7 @@ impl Samples {
     }
 }
 
-impl Default for Samples {
+impl Default for RttSamples {
     fn default() -> Self {
         Self { sum: Duration::ZERO, count: 0, lowest: Duration::MAX }
     }

@@ -1,6 +1,6 @@
-//! The controller under real QUIC connections, in virtual time.
+//! Tests of the congestion controller with real QUIC connections, in virtual time.
 
-use super::harness::{Policer, World, line};
+use super::harness::{Policer, Simulation, link_model};
 use super::restart;
 use crate::limit::{BLOB_FETCHES_PER_PEER_MAX, LINK_WINDOW_BYTES, SEND_WINDOW_BYTES, STREAM_WINDOW_BYTES};
 use orbweave_links::LinkModel;
@@ -9,8 +9,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 const MB: u64 = 1_000_000;
-const ENDLESS: u64 = 1 << 40;
-/// Both have a bandwidth-delay product of about 1.5 MB: round trip in ms, and Mbit/s.
+const UNLIMITED_BYTES: u64 = 1 << 40;
+/// High-latency links as (RTT in ms, Mbit/s). Both have a bandwidth-delay product of about 1.5 MB.
 const LONG_LINKS: [(u64, u64); 2] = [(100, 100), (600, 20)];
 
 fn seconds(seconds: u64) -> Duration {
@@ -25,34 +25,34 @@ fn with_queue(queue_kib: u64, link: LinkModel) -> LinkModel {
     LinkModel { queue_bytes: queue_kib * 1024, ..link }
 }
 
-fn connected(link: LinkModel) -> World {
-    let mut world = World::new(1, link);
-    world.connect();
-    world
+fn with_one_flow(link: LinkModel) -> Simulation {
+    let mut sim = Simulation::new(1, link);
+    sim.connect();
+    sim
 }
 
-/// Flows that start two seconds apart and never stop sending.
-fn busy(flows: usize, link: LinkModel) -> World {
-    let mut world = World::new(1, link);
+/// Returns a simulation with flows that start two seconds apart and never stop sending.
+fn with_busy_flows(flows: usize, link: LinkModel) -> Simulation {
+    let mut sim = Simulation::new(1, link);
     for _ in 0..flows {
-        let flow = world.connect();
-        world.flows[flow].unsent_bytes = ENDLESS;
-        world.run(seconds(2));
+        let flow = sim.connect();
+        sim.flows[flow].unsent_bytes = UNLIMITED_BYTES;
+        sim.run(seconds(2));
     }
-    world
+    sim
 }
 
-fn notify_of_path_change(world: &mut World) {
-    restart(world.flows[0].sender().congestion_state().clone_box());
+fn notify_of_path_change(sim: &mut Simulation) {
+    restart(sim.flows[0].sender().congestion_state().clone_box());
 }
 
 #[test]
 fn a_transfer_fills_a_long_link_despite_random_loss_and_keeps_the_queue_short() {
     for (rtt_ms, mbit_per_s) in LONG_LINKS {
         for loss_ppm in [0, 10_000] {
-            let mut world = connected(line(rtt_ms, mbit_per_s, loss_ppm));
-            let share = world.transfer(0, 100 * MB) / mbit_per_s as f64;
-            let queued = world.flows[0].heartbeat_delay(95) - ms(rtt_ms / 2);
+            let mut sim = with_one_flow(link_model(rtt_ms, mbit_per_s, loss_ppm));
+            let share = sim.transfer(0, 100 * MB) / mbit_per_s as f64;
+            let queued = sim.flows[0].heartbeat_delay(95) - ms(rtt_ms / 2);
             let case = format!("{rtt_ms} ms, {loss_ppm} ppm: share {share:.3}, queued {queued:?}");
             assert!(share > 0.8 && queued < ms(rtt_ms / 2), "{case}");
         }
@@ -61,118 +61,118 @@ fn a_transfer_fills_a_long_link_despite_random_loss_and_keeps_the_queue_short() 
 
 #[test]
 fn a_minute_of_heartbeats_neither_inflates_the_window_nor_slows_the_next_transfer() {
-    let mut world = connected(line(100, 100, 10_000));
-    world.run(seconds(60));
-    assert!(world.flows[0].sender().stats().path.cwnd < 50_000);
-    let first = world.transfer(0, 20 * MB);
-    world.run(seconds(60));
-    let second = world.transfer(0, 20 * MB);
+    let mut sim = with_one_flow(link_model(100, 100, 10_000));
+    sim.run(seconds(60));
+    assert!(sim.flows[0].sender().stats().path.cwnd < 50_000);
+    let first = sim.transfer(0, 20 * MB);
+    sim.run(seconds(60));
+    let second = sim.transfer(0, 20 * MB);
     assert!(first > 55.0 && second > 70.0, "{first} and {second} Mbit/s");
 }
 
 #[test]
 fn a_deep_queue_on_a_slow_link_stays_nearly_empty() {
-    let mut world = connected(line(50, 1, 0));
-    let goodput = world.transfer(0, 4 * MB);
-    let worst = world.flows[0].heartbeat_delay(100);
+    let mut sim = with_one_flow(link_model(50, 1, 0));
+    let goodput = sim.transfer(0, 4 * MB);
+    let worst = sim.flows[0].heartbeat_delay(100);
     assert!(goodput > 0.88 && worst < ms(600), "{goodput} Mbit/s, {worst:?}");
 }
 
 #[test]
 fn a_shallow_queue_is_used_without_heavy_loss() {
-    let mut world = busy(1, with_queue(32, line(100, 50, 0)));
-    let (goodput, loss) = (world.measure(seconds(8))[0], world.flows[0].loss());
+    let mut sim = with_busy_flows(1, with_queue(32, link_model(100, 50, 0)));
+    let (goodput, loss) = (sim.measure(seconds(8))[0], sim.flows[0].loss());
     assert!(goodput > 40.0 && loss < 0.06, "{goodput} Mbit/s, loss {loss}");
 }
 
 #[test]
 fn a_policer_is_used_without_heavy_loss() {
-    let mut world = connected(line(100, 1_000, 0));
-    world.policer = Some(Policer::new(10, 64 * 1024));
-    let (goodput, loss) = (world.transfer(0, 20 * MB), world.flows[0].loss());
+    let mut sim = with_one_flow(link_model(100, 1_000, 0));
+    sim.policer = Some(Policer::new(10, 64 * 1024));
+    let (goodput, loss) = (sim.transfer(0, 20 * MB), sim.flows[0].loss());
     assert!(goodput > 8.0 && loss < 0.08, "{goodput} Mbit/s, loss {loss}");
 }
 
 #[test]
 fn a_lan_is_filled_and_heartbeats_wait_only_milliseconds() {
-    let mut world = connected(LinkModel::lan());
-    let goodput = world.transfer(0, 50 * MB);
-    let worst = world.flows[0].heartbeat_delay(100);
+    let mut sim = with_one_flow(LinkModel::lan());
+    let goodput = sim.transfer(0, 50 * MB);
+    let worst = sim.flows[0].heartbeat_delay(100);
     assert!(goodput > 900.0 && worst < ms(15), "{goodput} Mbit/s, {worst:?}");
 }
 
 #[test]
 fn flows_on_one_bottleneck_converge_to_equal_shares_and_a_short_queue() {
     for (flows, shares) in [(2, 0.8..1.2), (6, 0.5..1.5)] {
-        let mut world = busy(flows, with_queue(4096, line(50, 10, 0)));
-        world.run(seconds(30));
-        let goodputs = world.measure(seconds(10));
+        let mut sim = with_busy_flows(flows, with_queue(4096, link_model(50, 10, 0)));
+        sim.run(seconds(30));
+        let goodputs = sim.measure(seconds(10));
         let fair = 9.5 / flows as f64;
         assert!(goodputs.iter().all(|goodput| shares.contains(&(goodput / fair))), "{goodputs:?}");
-        let delay = world.flows[0].heartbeat_delay(95);
+        let delay = sim.flows[0].heartbeat_delay(95);
         assert!(delay < ms(200), "{flows} flows: {delay:?}");
     }
 }
 
 #[test]
 fn many_flows_on_a_small_queue_back_off() {
-    let mut world = busy(8, with_queue(32, line(50, 20, 0)));
-    let goodputs = world.measure(seconds(10));
-    let loss = world.flows[7].loss();
+    let mut sim = with_busy_flows(8, with_queue(32, link_model(50, 20, 0)));
+    let goodputs = sim.measure(seconds(10));
+    let loss = sim.flows[7].loss();
     assert!(goodputs.iter().all(|goodput| *goodput > 1.0) && loss < 0.1, "{goodputs:?}, loss {loss}");
 }
 
 #[test]
 fn neither_this_controller_nor_cubic_starves_the_other() {
-    let mut world = busy(1, with_queue(256, line(50, 20, 0)));
-    let cubic = world.connect_with(|transport| {
+    let mut sim = with_busy_flows(1, with_queue(256, link_model(50, 20, 0)));
+    let cubic = sim.connect_with(|transport| {
         transport.congestion_controller_factory(Arc::new(CubicConfig::default()));
     });
-    world.flows[cubic].unsent_bytes = ENDLESS;
-    let goodputs = world.measure(seconds(30));
+    sim.flows[cubic].unsent_bytes = UNLIMITED_BYTES;
+    let goodputs = sim.measure(seconds(30));
     assert!(goodputs.iter().all(|goodput| *goodput > 3.0), "{goodputs:?}");
 }
 
 #[test]
 fn the_window_follows_unannounced_changes_of_bandwidth_and_delay() {
-    let mut world = busy(1, line(20, 5, 0));
+    let mut sim = with_busy_flows(1, link_model(20, 5, 0));
     for (rtt_ms, mbit_per_s) in [(20, 40), (200, 40), (200, 5)] {
-        world.set_link(line(rtt_ms, mbit_per_s, 0));
-        world.run(seconds(6));
-        let share = world.measure(seconds(2))[0] / mbit_per_s as f64;
-        let queued = world.flows[0].heartbeat_delay(50) - ms(rtt_ms / 2);
+        sim.set_link(link_model(rtt_ms, mbit_per_s, 0));
+        sim.run(seconds(6));
+        let share = sim.measure(seconds(2))[0] / mbit_per_s as f64;
+        let queued = sim.flows[0].heartbeat_delay(50) - ms(rtt_ms / 2);
         assert!(share > 0.8 && queued < ms(250), "{rtt_ms} ms, {mbit_per_s} Mbit/s: {share}, {queued:?}");
     }
 }
 
 #[test]
-fn a_path_change_lets_packets_leave_although_a_full_window_is_lost() {
+fn sending_resumes_after_a_path_change_although_a_full_window_was_lost() {
     // Returns whether the stream continues within a second of the end of an outage.
     let resumes = |is_notified: bool| {
-        let mut world = busy(1, line(40, 20, 0));
-        world.set_link(line(40, 20, 1_000_000));
-        world.run(seconds(12));
-        world.set_link(line(120, 10, 0));
+        let mut sim = with_busy_flows(1, link_model(40, 20, 0));
+        sim.set_link(link_model(40, 20, 1_000_000));
+        sim.run(seconds(12));
+        sim.set_link(link_model(120, 10, 0));
         if is_notified {
-            notify_of_path_change(&mut world);
+            notify_of_path_change(&mut sim);
         }
-        let before = world.flows[0].received_bytes;
-        world.run_until(world.now + ms(1_500), |world| world.flows[0].received_bytes > before + 300_000)
+        let before = sim.flows[0].received_bytes;
+        sim.run_until(sim.now + ms(1_500), |sim| sim.flows[0].received_bytes > before + 300_000)
     };
-    assert!(!resumes(false), "quinn's backed-off probe timer must not be what resumes the stream");
+    assert!(!resumes(false), "the stream must not resume through quinn's backed-off probe timer alone");
     assert!(resumes(true));
 }
 
 #[test]
 fn a_path_change_forgets_the_bandwidth_of_the_old_path() {
     let worst_delay = |is_notified: bool| {
-        let mut world = busy(1, line(100, 50, 0));
-        world.set_link(line(100, 2, 0));
+        let mut sim = with_busy_flows(1, link_model(100, 50, 0));
+        sim.set_link(link_model(100, 2, 0));
         if is_notified {
-            notify_of_path_change(&mut world);
+            notify_of_path_change(&mut sim);
         }
-        world.measure(seconds(5));
-        world.flows[0].heartbeat_delay(100)
+        sim.measure(seconds(5));
+        sim.flows[0].heartbeat_delay(100)
     };
     assert!(worst_delay(false) > seconds(2), "the old window must be too large for the new path");
     assert!(worst_delay(true) < ms(500), "{:?}", worst_delay(true));
@@ -181,18 +181,18 @@ fn a_path_change_forgets_the_bandwidth_of_the_old_path() {
 #[test]
 fn sudden_heavy_loss_at_the_largest_window_stays_within_quinns_limit_of_gaps() {
     for loss_ppm in [200_000, 350_000, 500_000] {
-        let mut world = busy(1, with_queue(8192, line(100, 500, 0)));
-        assert!(world.flows[0].sender().stats().path.cwnd > 2_800_000);
-        world.set_link(with_queue(8192, line(100, 500, loss_ppm)));
+        let mut sim = with_busy_flows(1, with_queue(8192, link_model(100, 500, 0)));
+        assert!(sim.flows[0].sender().stats().path.cwnd > 2_800_000);
+        sim.set_link(with_queue(8192, link_model(100, 500, loss_ppm)));
         // The harness panics when a connection closes.
-        assert!(world.measure(seconds(3))[0] > 0.0);
+        assert!(sim.measure(seconds(3))[0] > 0.0);
     }
 }
 
 #[test]
 fn blob_fetches_cannot_take_the_whole_window_of_a_link() {
     let fetches = BLOB_FETCHES_PER_PEER_MAX as u64 * u64::from(STREAM_WINDOW_BYTES);
-    // quinn announces new credit only when an eighth of the window is free.
+    // quinn announces new flow-control credit only when an eighth of the window is free.
     assert!(fetches < u64::from(LINK_WINDOW_BYTES) / 8 * 7 && fetches < SEND_WINDOW_BYTES);
 }
 
@@ -213,15 +213,15 @@ fn compare_with_quinns_controllers() {
                 let factory = factory.clone();
                 // A connection that closes ends only its own thread, which prints the reason.
                 let _ = std::thread::spawn(move || {
-                    let mut world = World::new(1, line(rtt_ms, mbit_per_s, loss_ppm));
-                    world.connect_with(|transport| {
+                    let mut sim = Simulation::new(1, link_model(rtt_ms, mbit_per_s, loss_ppm));
+                    sim.connect_with(|transport| {
                         if let Some(factory) = factory {
                             transport.congestion_controller_factory(factory);
                         }
                     });
-                    let share = 100.0 * world.transfer(0, 100 * MB) / mbit_per_s as f64;
-                    let queued = world.flows[0].heartbeat_delay(99) - ms(rtt_ms / 2);
-                    let loss = 100.0 * world.flows[0].loss();
+                    let share = 100.0 * sim.transfer(0, 100 * MB) / mbit_per_s as f64;
+                    let queued = sim.flows[0].heartbeat_delay(99) - ms(rtt_ms / 2);
+                    let loss = 100.0 * sim.flows[0].loss();
                     println!("  {share:.1} % of the line, {loss:.1} % lost, p99 queueing {queued:.0?}");
                 })
                 .join();

@@ -1,7 +1,7 @@
-//! The libp2p behaviours of a node, each with its limits set.
+//! Builds a node's libp2p behaviours and configures their limits.
 
 use super::routing::Routing;
-use crate::counters::{Counted, Counts};
+use crate::counters::{AtomicCounters, CountedStream};
 use crate::error::NetError;
 use crate::limit::{
     GOSSIP_BYTES_MAX, LIBP2P_CONNECTIONS_MAX, LIBP2P_MEMORY_SHARE_MAX, LIBP2P_PENDING_MAX, LIBP2P_STREAMS_MAX,
@@ -26,26 +26,27 @@ use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 
-/// The first byte of a TLS handshake. libp2p begins with 0x13.
+/// The first byte of a TLS handshake. A libp2p connection starts with 0x13.
 const TLS_HANDSHAKE: u8 = 0x16;
-const HEARTBEAT: Duration = Duration::from_secs(5);
+const GOSSIP_HEARTBEAT_INTERVAL: Duration = Duration::from_secs(5);
 const PING_INTERVAL: Duration = Duration::from_secs(60);
 const IDENTIFY_INTERVAL: Duration = Duration::from_secs(600);
 const HANDSHAKE_DEADLINE: Duration = Duration::from_secs(10);
 const QUERY_DEADLINE: Duration = Duration::from_secs(10);
-/// The allow-list says when a connection ends, not idleness. (Not `MAX`: it is added to the clock.)
-const IDLE_CONNECTION: Duration = Duration::from_secs(30 * 24 * 3600);
-/// A Kademlia message: twenty peers with some addresses each.
+/// An effectively infinite idle timeout: connections are closed through the allow-list instead.
+/// `Duration::MAX` would overflow when added to the current time.
+const IDLE_CONNECTION_TIMEOUT: Duration = Duration::from_secs(30 * 24 * 3600);
+/// Maximum size of a Kademlia message, enough for twenty peers with several addresses each.
 const KAD_PACKET_BYTES_MAX: usize = 16 * 1024;
-/// Of a gossip message, beside its content: source, sequence number, signature, topic.
+/// Space in a gossip message for its source, sequence number, signature and topic.
 const GOSSIP_OVERHEAD_BYTES: usize = 1024;
-/// A simultaneous dial may make a second one for a moment.
+/// Maximum number of connections per peer. Simultaneous dials can briefly create a second one.
 const CONNECTIONS_PER_PEER_MAX: u32 = 2;
 
 pub(crate) type Gossip = gossipsub::Behaviour<IdentityTransform, WhitelistSubscriptionFilter>;
 
-/// Order matters: routing is asked where it would go, then the allow-list turns away whom
-/// it does not hold, and only then does anything else look at a connection.
+/// A node's libp2p behaviours. Field order matters: routing first records the addresses to be dialled, then
+/// the allow-list rejects unlisted peers, and only then do the other behaviours see a connection.
 #[derive(NetworkBehaviour)]
 pub(crate) struct Behaviour {
     pub(crate) routing: Routing,
@@ -58,15 +59,15 @@ pub(crate) struct Behaviour {
     pub(crate) gossip: Toggle<Gossip>,
 }
 
-/// What names this mesh, and the zone in it, to libp2p.
-pub(crate) struct Names {
+/// The libp2p protocol names and gossip topic of one mesh and zone.
+pub(crate) struct ProtocolNames {
     pub(crate) identify: String,
     pub(crate) kad: String,
     pub(crate) topic: IdentTopic,
 }
 
-impl Names {
-    pub(crate) fn of(mesh: &orbweave_model::MeshId, zone: &str) -> Self {
+impl ProtocolNames {
+    pub(crate) fn new(mesh: &orbweave_model::MeshId, zone: &str) -> Self {
         Self {
             identify: format!("orbweave/{}/1", mesh.short()),
             kad: format!("/orbweave/{}/kad/1", mesh.short()),
@@ -75,11 +76,11 @@ impl Names {
     }
 }
 
-/// TCP, Noise, Yamux, and the behaviours.
-pub(crate) fn swarm(
+/// Builds the swarm: TCP, Noise and Yamux, with all behaviours.
+pub(crate) fn build_swarm(
     key: &Keypair,
-    names: &Names,
-    counts: Arc<Counts>,
+    names: &ProtocolNames,
+    counts: Arc<AtomicCounters>,
     tunnels: mpsc::Sender<TcpStream>,
     with_mdns: bool,
     with_gossip: bool,
@@ -90,7 +91,7 @@ pub(crate) fn swarm(
     let noise = noise::Config::new(key).map_err(setup_error)?;
     let transport = tcp::tokio::Transport::new(tcp::Config::default().nodelay(true))
         .and_then(move |stream, endpoint| divert_tunnel(stream, endpoint.is_listener(), tunnels))
-        .map(move |stream, _| Counted::new(stream, counts))
+        .map(move |stream, _| CountedStream::new(stream, counts))
         .upgrade(Version::V1Lazy)
         .authenticate(noise)
         .multiplex(yamux)
@@ -100,9 +101,9 @@ pub(crate) fn swarm(
         .then(|| mdns::tokio::Behaviour::new(mdns::Config::default(), peer))
         .transpose()
         .map_err(|e| setup_error(format!("mDNS: {e}")))?;
-    let gossip = with_gossip.then(|| gossip(key, &names.topic)).transpose()?;
+    let gossip = with_gossip.then(|| build_gossip(key, &names.topic)).transpose()?;
     let behaviour = Behaviour {
-        routing: routing(peer, &names.kad)?,
+        routing: build_routing(peer, &names.kad)?,
         allowed: allow_block_list::Behaviour::default(),
         limits: connection_limits::Behaviour::new(connection_limits()),
         memory: memory_connection_limits::Behaviour::with_max_percentage(LIBP2P_MEMORY_SHARE_MAX),
@@ -115,7 +116,7 @@ pub(crate) fn swarm(
         mdns: mdns.into(),
         gossip: gossip.into(),
     };
-    let config = swarm::Config::with_tokio_executor().with_idle_connection_timeout(IDLE_CONNECTION);
+    let config = swarm::Config::with_tokio_executor().with_idle_connection_timeout(IDLE_CONNECTION_TIMEOUT);
     Ok(Swarm::new(transport, behaviour, peer, config))
 }
 
@@ -123,7 +124,7 @@ pub(super) fn setup_error(error: impl std::fmt::Display) -> NetError {
     NetError::Discovery(error.to_string())
 }
 
-/// Takes incoming TLS connections away from libp2p: they are tunnels.
+/// Diverts incoming TLS connections, which are tunnels, from libp2p to `tunnels`.
 async fn divert_tunnel(
     stream: tcp::tokio::TcpStream,
     is_incoming: bool,
@@ -131,7 +132,7 @@ async fn divert_tunnel(
 ) -> io::Result<tcp::tokio::TcpStream> {
     let mut first = [0];
     if is_incoming && stream.0.peek(&mut first).await? == 1 && first == [TLS_HANDSHAKE] {
-        // If it is not taken it closes, and the peer retries.
+        // If the channel is full, the connection closes and the peer retries.
         let _ = tunnels.try_send(stream.0);
         return Err(io::Error::other("the connection is a tunnel"));
     }
@@ -146,8 +147,8 @@ fn connection_limits() -> connection_limits::ConnectionLimits {
         .with_max_established_per_peer(Some(CONNECTIONS_PER_PEER_MAX))
 }
 
-/// Peer routing only: no records, and no periodic traffic of its own.
-fn routing(peer: libp2p::PeerId, name: &str) -> Result<Routing, NetError> {
+/// Builds Kademlia for peer routing only: it stores no records and generates no periodic traffic.
+fn build_routing(peer: libp2p::PeerId, name: &str) -> Result<Routing, NetError> {
     let protocol = StreamProtocol::try_from_owned(name.to_owned()).map_err(setup_error)?;
     let mut config = kad::Config::new(protocol);
     config
@@ -163,9 +164,9 @@ fn routing(peer: libp2p::PeerId, name: &str) -> Result<Routing, NetError> {
     Ok(Routing::new(peer, config))
 }
 
-fn gossip(key: &Keypair, topic: &IdentTopic) -> Result<Gossip, NetError> {
+fn build_gossip(key: &Keypair, topic: &IdentTopic) -> Result<Gossip, NetError> {
     let config = gossipsub::ConfigBuilder::default()
-        .heartbeat_interval(HEARTBEAT)
+        .heartbeat_interval(GOSSIP_HEARTBEAT_INTERVAL)
         .heartbeat_initial_delay(Duration::from_secs(1))
         .validation_mode(ValidationMode::Strict)
         .validate_messages()
@@ -176,22 +177,22 @@ fn gossip(key: &Keypair, topic: &IdentTopic) -> Result<Gossip, NetError> {
     let mut gossip =
         Gossip::new_with_subscription_filter(MessageAuthenticity::Signed(key.clone()), config, filter)
             .map_err(setup_error)?;
-    gossip.with_peer_score(scores(topic), PeerScoreThresholds::default()).map_err(setup_error)?;
+    gossip.with_peer_score(peer_score_params(topic), PeerScoreThresholds::default()).map_err(setup_error)?;
     gossip.subscribe(topic).map_err(setup_error)?;
     Ok(gossip)
 }
 
-/// Invalid messages and broken promises count. How much a peer delivers (P3) does not: it
-/// would punish whoever is behind a slow link. Nor do shared addresses (P6): a demo has
-/// many nodes on one host.
-fn scores(topic: &IdentTopic) -> PeerScoreParams {
-    let of_topic = TopicScoreParams {
+/// Returns the peer scoring parameters. Invalid messages and broken IWANT promises are penalized. Delivery
+/// rate (P3) is ignored, because it would penalize peers on slow links. Shared IP addresses (P6) are ignored,
+/// because a demo runs many nodes on one host.
+fn peer_score_params(topic: &IdentTopic) -> PeerScoreParams {
+    let topic_params = TopicScoreParams {
         mesh_message_deliveries_weight: 0.0,
         mesh_failure_penalty_weight: 0.0,
         ..TopicScoreParams::default()
     };
     PeerScoreParams {
-        topics: [(topic.hash(), of_topic)].into(),
+        topics: [(topic.hash(), topic_params)].into(),
         ip_colocation_factor_weight: 0.0,
         ..PeerScoreParams::default()
     }

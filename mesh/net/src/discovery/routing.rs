@@ -1,8 +1,7 @@
-//! Kademlia, and what it wanted to dial.
+//! A Kademlia wrapper that reports the addresses that Kademlia tries to dial.
 //!
-//! A walk meets peers that are not admitted, and the allow-list keeps Kademlia from
-//! dialling them. But where it wanted to go is what the node needs to know: it dials
-//! there over quinn, where admission happens.
+//! A query finds peers that are not admitted, and the allow-list prevents Kademlia from dialling them. The
+//! node needs their addresses so that it can dial them over QUIC, where admission happens.
 
 use crate::limit::FOUND_MAX;
 use libp2p::core::{Endpoint, Multiaddr, transport::PortUse};
@@ -17,7 +16,8 @@ use std::task::{Context, Poll};
 
 pub(crate) type Kad = kad::Behaviour<MemoryStore>;
 
-/// Stands before the allow-list, so that it is asked for addresses first.
+/// Wraps Kademlia to report the addresses that it tries to dial. It precedes the allow-list, so it sees each
+/// dial first.
 pub(crate) struct Routing {
     pub(crate) kad: Kad,
     found: VecDeque<(PeerId, Vec<Multiaddr>)>,
@@ -25,14 +25,14 @@ pub(crate) struct Routing {
 
 #[derive(Debug)]
 pub(crate) enum RoutingEvent {
-    /// Kademlia knows where this peer may be reached.
+    /// Kademlia has addresses for this peer.
     Found(PeerId, Vec<Multiaddr>),
-    /// What Kademlia says besides, which nobody needs.
+    /// Any other Kademlia event. These are ignored.
     Other,
 }
 
 impl Routing {
-    /// A server that stores nothing.
+    /// Creates a Kademlia server that stores no records.
     pub(crate) fn new(peer: PeerId, config: kad::Config) -> Self {
         let store = MemoryStoreConfig {
             max_records: 1,

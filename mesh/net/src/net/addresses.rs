@@ -1,4 +1,5 @@
-//! The addresses at which this node may be reached: advertised, seen by peers, and on its interfaces.
+//! Tracks the addresses at which this node may be reachable: advertised ones, those observed by peers, and
+//! those of its interfaces.
 
 use super::Shared;
 use crate::ip::is_private;
@@ -14,33 +15,37 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tracing::{info, warn};
 
-/// Interface events come in bursts, and routes follow addresses.
-const SETTLE: Duration = Duration::from_millis(100);
-/// How often interfaces are read even without an event.
+/// Delay before interfaces are read after an event. Events come in bursts, and routes are updated after
+/// addresses.
+const DEBOUNCE_DELAY: Duration = Duration::from_millis(100);
+/// Interval at which interfaces are read even without an event.
 const POLL_INTERVAL: Duration = Duration::from_secs(30);
-/// Members named in a ticket, and addresses of each.
+/// Maximum number of relaying members listed in a ticket.
 const TICKET_RELAYS_MAX: usize = 3;
 const TICKET_RELAY_ADDRESSES_MAX: usize = 3;
 
 pub(crate) struct Addresses {
     listen: SocketAddr,
     fallback_port: Option<u16>,
-    sources: Mutex<Sources>,
+    sources: Mutex<AddressSources>,
     pub(crate) published: watch::Sender<Vec<SocketAddr>>,
 }
 
-struct Sources {
+struct AddressSources {
     advertised: Vec<SocketAddr>,
     interfaces: Vec<IpAddr>,
 }
 
 impl Addresses {
     pub(crate) fn new(listen: SocketAddr, fallback_port: Option<u16>) -> Self {
-        let sources = Mutex::new(Sources { advertised: Vec::new(), interfaces: interfaces(listen.ip()) });
+        let sources = Mutex::new(AddressSources {
+            advertised: Vec::new(),
+            interfaces: interface_addresses(listen.ip()),
+        });
         Self { listen, fallback_port, sources, published: watch::Sender::default() }
     }
 
-    /// The mesh port on each interface.
+    /// Returns the address of the mesh port on each interface.
     pub(crate) fn local(&self) -> Vec<SocketAddr> {
         self.sources().interfaces.iter().map(|ip| SocketAddr::new(*ip, self.listen.port())).collect()
     }
@@ -49,7 +54,7 @@ impl Addresses {
         self.sources().advertised = addresses;
     }
 
-    fn sources(&self) -> MutexGuard<'_, Sources> {
+    fn sources(&self) -> MutexGuard<'_, AddressSources> {
         self.sources.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -61,18 +66,22 @@ pub(crate) fn refresh(shared: &Shared) {
         let (local, advertised) = (addresses.local(), addresses.sources().advertised.clone());
         let mut public = socket.with_paths(|paths, _| paths.public_addresses(&local));
         public.sort_unstable();
-        let udp = distinct(advertised.into_iter().chain(public).chain(local));
+        let udp = dedup_addresses(advertised.into_iter().chain(public).chain(local));
         socket.with_paths(|paths, _| paths.set_own_addresses(&udp));
         let with_fallback = |address: &SocketAddr| {
             [Some(*address), addresses.fallback_port.map(|port| SocketAddr::new(address.ip(), port))]
         };
-        let all = distinct(udp.iter().flat_map(with_fallback).flatten());
+        let all = dedup_addresses(udp.iter().flat_map(with_fallback).flatten());
         all != std::mem::replace(published, all.clone())
     });
 }
 
-/// This node's addresses, then those of neighbours that can pass a join on to it.
-pub(crate) fn for_ticket(shared: &Shared, published: &BTreeMap<NodeId, Vec<SocketAddr>>) -> Vec<SocketAddr> {
+/// Returns the addresses to put in a ticket: this node's own, then those of neighbours that can relay a join
+/// request to it.
+pub(crate) fn ticket_addresses(
+    shared: &Shared,
+    published: &BTreeMap<NodeId, Vec<SocketAddr>>,
+) -> Vec<SocketAddr> {
     let own = shared.addresses.published.borrow().clone();
     let paths = shared.socket.with_paths(|paths, now| paths.report(now));
     let relays = paths.into_iter().filter_map(|path| {
@@ -82,11 +91,11 @@ pub(crate) fn for_ticket(shared: &Shared, published: &BTreeMap<NodeId, Vec<Socke
             PathKind::Direct(_) | PathKind::Tcp => None,
             PathKind::Relayed { .. } | PathKind::None => return None,
         };
-        // The record of a member that has just joined may not be here yet.
+        // The record of a member that has just joined may not have arrived yet.
         let others = published.get(&path.peer).map_or(link.address.as_slice(), Vec::as_slice);
         let known = reached.into_iter().chain(others.iter().copied());
         let mut addresses =
-            distinct(known.filter(|address| !address.ip().is_loopback() || Some(*address) == reached));
+            dedup_addresses(known.filter(|address| !address.ip().is_loopback() || Some(*address) == reached));
         addresses.sort_by_key(|address| is_private(address.ip()));
         addresses.truncate(TICKET_RELAY_ADDRESSES_MAX);
         // A member that accepted this node's dial on a public address will accept the joiner's.
@@ -95,10 +104,10 @@ pub(crate) fn for_ticket(shared: &Shared, published: &BTreeMap<NodeId, Vec<Socke
     let mut relays: Vec<_> = relays.collect();
     relays.sort_by_key(|(rank, _)| *rank);
     let relays: Vec<_> = relays.into_iter().take(TICKET_RELAYS_MAX).flat_map(|(_, all)| all).collect();
-    distinct(own.into_iter().take(ADDRESSES_MAX - relays.len()).chain(relays))
+    dedup_addresses(own.into_iter().take(ADDRESSES_MAX - relays.len()).chain(relays))
 }
 
-/// Follows the host's interfaces.
+/// Watches the host's network interfaces, and refreshes this node's addresses when they change.
 pub(crate) async fn watch_interfaces(shared: Arc<Shared>) {
     let mut events = match if_watch::tokio::IfWatcher::new() {
         Ok(watcher) => watcher.take_while(|event| std::future::ready(event.is_ok())).boxed(),
@@ -110,29 +119,29 @@ pub(crate) async fn watch_interfaces(shared: Arc<Shared>) {
     .chain(futures::stream::pending());
     loop {
         let _ = tokio::time::timeout(POLL_INTERVAL, events.next()).await;
-        tokio::time::sleep(SETTLE).await;
+        tokio::time::sleep(DEBOUNCE_DELAY).await;
         while futures::FutureExt::now_or_never(events.next()).is_some() {}
-        let now = interfaces(shared.addresses.listen.ip());
-        let before = std::mem::replace(&mut shared.addresses.sources().interfaces, now.clone());
-        if now == before {
+        let current = interface_addresses(shared.addresses.listen.ip());
+        let before = std::mem::replace(&mut shared.addresses.sources().interfaces, current.clone());
+        if current == before {
             continue;
         }
-        info!(addresses = ?now, "the host's addresses changed");
+        info!(addresses = ?current, "the host's addresses changed");
         refresh(&shared);
-        let removed: Vec<_> = before.into_iter().filter(|ip| !now.contains(ip)).collect();
-        shared.socket.handle_interface_change(&now, &removed);
+        let removed: Vec<_> = before.into_iter().filter(|ip| !current.contains(ip)).collect();
+        shared.socket.handle_interface_change(&current, &removed);
     }
 }
 
-/// The host's addresses that a socket bound to `listen` serves: public ones first, loopback last.
-fn interfaces(listen: IpAddr) -> Vec<IpAddr> {
+/// Returns the host's addresses that a socket bound to `listen` serves, public ones first and loopback last.
+fn interface_addresses(listen: IpAddr) -> Vec<IpAddr> {
     if !listen.is_unspecified() {
         return vec![listen];
     }
     let all = if_addrs::get_if_addrs().unwrap_or_default().into_iter().map(|interface| interface.ip());
     let usable = all.filter(|ip| match ip {
         IpAddr::V4(ip) => !ip.is_link_local(),
-        // A scoped address means nothing on another host.
+        // A link-local address is meaningless on another host.
         IpAddr::V6(ip) => listen.is_ipv6() && !ip.is_unicast_link_local(),
     });
     let mut found: Vec<IpAddr> = usable.collect();
@@ -143,7 +152,7 @@ fn interfaces(listen: IpAddr) -> Vec<IpAddr> {
     found
 }
 
-fn distinct(addresses: impl Iterator<Item = SocketAddr>) -> Vec<SocketAddr> {
+fn dedup_addresses(addresses: impl Iterator<Item = SocketAddr>) -> Vec<SocketAddr> {
     let mut all = Vec::new();
     for address in addresses {
         if all.len() < ADDRESSES_MAX && !all.contains(&address) {

@@ -1,11 +1,12 @@
-//! Outgoing links. A dial races UDP, a relay and a tunnel; the later ones start only if UDP is slow.
+//! Dials outgoing links. A dial races UDP, a relay and a tunnel; the last two start only if UDP is slow to
+//! connect.
 
 use super::Shared;
-use super::linking::{handshake_done, linked, refused};
-use crate::counters::count;
+use super::linking::{establish_link, handle_handshake, report_link_failure};
+use crate::counters::increment;
 use crate::hello::{self, close};
 use crate::limit::{DIAL_DEADLINE, DIAL_STAGGER, DIALS_MAX, RELAY_DIAL_DELAY, TUNNEL_DIAL_DELAY};
-use crate::tunnel::{self, Opened};
+use crate::tunnel::{self, TunnelGuard};
 use crate::{NetError, PeerAddress, endpoint, tls};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
@@ -20,17 +21,17 @@ use tracing::debug;
 
 /// The paths that a dial may use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Via {
+pub(crate) enum DialPaths {
     Udp,
     AnyPath,
 }
 
-/// Starts a dial, unless one to this peer is running.
-pub(crate) fn start(shared: &Arc<Shared>, mut to: PeerAddress, via: Via) {
+/// Starts dialling a peer, unless a dial to it is already in progress.
+pub(crate) fn start(shared: &Arc<Shared>, mut to: PeerAddress, via: DialPaths) {
     to.addresses.sort_by_key(|address| address.ip().is_loopback());
     let mut dials = shared.dials.lock().unwrap_or_else(PoisonError::into_inner);
     if dials.len() >= DIALS_MAX {
-        return count(&shared.counts.dials_dropped);
+        return increment(&shared.counts.dials_dropped);
     }
     if dials.insert(to.node) {
         let shared = Arc::clone(shared);
@@ -41,56 +42,56 @@ pub(crate) fn start(shared: &Arc<Shared>, mut to: PeerAddress, via: Via) {
     }
 }
 
-async fn dial(shared: &Arc<Shared>, to: &PeerAddress, via: Via) {
+async fn dial(shared: &Arc<Shared>, to: &PeerAddress, via: DialPaths) {
     if let Some(links) = &shared.options.emulated {
         links.know(to.node, None, &to.addresses);
     }
     let received = |link: &crate::link::Link| link.connection.stats().udp_rx.datagrams;
-    let silent = shared.links.get(&to.node).map(|link| (received(&link), link));
+    let existing_link = shared.links.get(&to.node).map(|link| (received(&link), link));
     let result = async {
         let connection = connect(shared, to, via).await?;
-        if silent.is_some_and(|(before, link)| link.is_alive() && received(&link) > before) {
-            // The link recovered meanwhile. Replacing it would end its streams.
+        if existing_link.is_some_and(|(before, link)| link.is_alive() && received(&link) > before) {
+            // The existing link has recovered in the meantime. Replacing it would close its streams.
             connection.close(close::SUPERSEDED.into(), b"superseded");
             return Ok(());
         }
-        handshake_done(shared, to.node, &connection);
-        let admitted = hello::dial(&connection, to.node, shared.me, &*shared.gate).await?;
-        linked(shared, connection, admitted, shared.id, None).await;
+        handle_handshake(shared, to.node, &connection);
+        let admitted = hello::dial(&connection, to.node, shared.local_info, &*shared.gate).await?;
+        establish_link(shared, connection, admitted, shared.id, None).await;
         Ok(())
     };
-    // An error is of no interest if the peer's own dial succeeded.
+    // Ignore the error if the peer's own dial succeeded.
     if let Err(error) = result.await
         && !(matches!(error, NetError::Unreachable { .. }) && shared.links.get(&to.node).is_some())
     {
-        // That TCP passes beside an emulated link means nothing.
+        // TCP bypasses emulated links, so a TCP probe would be meaningless there.
         if matches!(error, NetError::Unreachable { .. }) && shared.options.emulated.is_none() {
             let (shared, to) = (Arc::clone(shared), to.clone());
-            tokio::spawn(async move { shared.tcp_only.look(&to).await });
+            tokio::spawn(async move { shared.tcp_only.probe(&to).await });
         }
-        refused(shared, to.node, error).await;
+        report_link_failure(shared, to.node, error).await;
     }
 }
 
-async fn connect(shared: &Shared, to: &PeerAddress, via: Via) -> Result<Connection, NetError> {
+async fn connect(shared: &Shared, to: &PeerAddress, via: DialPaths) -> Result<Connection, NetError> {
     let udp = endpoint::connect(&shared.endpoint, to);
-    if via == Via::Udp || shared.options.is_scheduled {
+    if via == DialPaths::Udp || shared.options.is_scheduled {
         return udp.await;
     }
     let mut udp_error = NetError::NoLink(to.node);
     tokio::select! {
         Ok(connection) = async { udp.await.map_err(|error| udp_error = error) } => Ok(connection),
-        Some(connection) = through_relay(shared, to) => Ok(connection),
-        Some(connection) = through_tunnel(shared, to) => Ok(connection),
+        Some(connection) = connect_via_relay(shared, to) => Ok(connection),
+        Some(connection) = connect_via_tunnel(shared, to) => Ok(connection),
         else => Err(udp_error),
     }
 }
 
-async fn through_relay(shared: &Shared, to: &PeerAddress) -> Option<Connection> {
+async fn connect_via_relay(shared: &Shared, to: &PeerAddress) -> Option<Connection> {
     sleep(RELAY_DIAL_DELAY).await;
     shared.socket.with_paths(|paths, now| {
         if !paths.has_route(now, to.node) {
-            paths.seek(now, to.node);
+            paths.find_relay(now, to.node);
         }
         if paths.addresses_of(to.node).is_empty() {
             paths.set_peer_addresses(now, to.node, &to.addresses);
@@ -109,16 +110,16 @@ async fn through_relay(shared: &Shared, to: &PeerAddress) -> Option<Connection> 
     handshake(shared, to.node, peer_address(to.node)).await
 }
 
-async fn through_tunnel(shared: &Shared, to: &PeerAddress) -> Option<Connection> {
+async fn connect_via_tunnel(shared: &Shared, to: &PeerAddress) -> Option<Connection> {
     sleep(TUNNEL_DIAL_DELAY).await;
-    let tunnel = first_tunnel(shared, to).await?;
+    let tunnel = open_first_tunnel(shared, to).await?;
     let connection = handshake(shared, to.node, tunnel.address).await?;
     tunnel.keep();
     Some(connection)
 }
 
 async fn handshake(shared: &Shared, peer: NodeId, address: SocketAddr) -> Option<Connection> {
-    // The peer's own dial may have won meanwhile.
+    // The peer's own dial may have succeeded in the meantime.
     let path = shared.socket.with_paths(|paths, now| paths.path_of(now, peer));
     if path.is_some_and(|path| path.path != PathKind::None) {
         return None;
@@ -128,11 +129,11 @@ async fn handshake(shared: &Shared, peer: NodeId, address: SocketAddr) -> Option
 }
 
 /// Opens a tunnel to whichever of the peer's addresses responds first.
-pub(crate) async fn first_tunnel(shared: &Shared, to: &PeerAddress) -> Option<Opened> {
+pub(crate) async fn open_first_tunnel(shared: &Shared, to: &PeerAddress) -> Option<TunnelGuard> {
     if shared.options.emulated.is_some() {
         return None;
     }
-    // Another site may use the same private address.
+    // Skip this node's own addresses: a peer at another site may use the same private address.
     let own = shared.addresses.local();
     let addresses = to.addresses.iter().filter(|address| !own.contains(address));
     let attempt = |(index, address): (u32, &SocketAddr)| {
@@ -141,9 +142,13 @@ pub(crate) async fn first_tunnel(shared: &Shared, to: &PeerAddress) -> Option<Op
             sleep(DIAL_STAGGER * index).await;
             let opened = tunnel::open(&shared.socket, &shared.tls, Some(to.node), address).await;
             if opened.is_ok() {
-                shared.socket.with_paths(|paths, _| paths.handle_reached_at(to.node, address));
+                shared.socket.with_paths(|paths, _| paths.record_tunnel_endpoint(to.node, address));
             }
-            opened.inspect_err(|error| debug!(peer = %to.node.short(), %address, %error, "no tunnel")).ok()
+            opened
+                .inspect_err(
+                    |error| debug!(peer = %to.node.short(), %address, %error, "cannot open a tunnel"),
+                )
+                .ok()
         }
     };
     let mut attempts: FuturesUnordered<_> = (0..).zip(addresses).take(ADDRESSES_MAX).map(attempt).collect();

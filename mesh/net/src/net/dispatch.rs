@@ -1,8 +1,8 @@
-//! Hands each incoming stream of a link to whatever serves its kind.
+//! Dispatches each incoming stream of a link to the handler for its kind.
 
 use super::Shared;
 use super::introduction;
-use crate::counters::count;
+use crate::counters::increment;
 use crate::hello::close;
 use crate::limit::{GOSSIP_BYTES_MAX, PUSH_DEADLINE, STREAM_KIND_DEADLINE};
 use crate::link::Link;
@@ -15,21 +15,21 @@ use tracing::debug;
 
 pub(crate) async fn accept_streams(shared: Arc<Shared>, link: Arc<Link>) {
     while let Ok((send, mut recv)) = link.connection.accept_bi().await {
-        // The kind nearly always came with the packet that opened the stream.
+        // The kind byte nearly always arrives in the packet that opens the stream.
         match recv.read_chunk(1, true).now_or_never() {
-            Some(read) => dispatch(&shared, &link, kind_of(read), send, recv).await,
+            Some(read) => dispatch(&shared, &link, kind_byte(read), send, recv).await,
             None => {
                 let (shared, link) = (Arc::clone(&shared), Arc::clone(&link));
                 tokio::spawn(async move {
                     let read = timeout(STREAM_KIND_DEADLINE, recv.read_chunk(1, true)).await;
-                    dispatch(&shared, &link, read.ok().and_then(kind_of), send, recv).await;
+                    dispatch(&shared, &link, read.ok().and_then(kind_byte), send, recv).await;
                 });
             }
         }
     }
 }
 
-fn kind_of(read: Result<Option<quinn::Chunk>, quinn::ReadError>) -> Option<u8> {
+fn kind_byte(read: Result<Option<quinn::Chunk>, quinn::ReadError>) -> Option<u8> {
     read.ok().flatten().and_then(|chunk| chunk.bytes.first().copied())
 }
 
@@ -48,13 +48,13 @@ async fn dispatch(
             if kind == PUSH_KIND {
                 receive_push(&task, recv).await;
             } else if let Err(error) = introduction::serve(&task, send, recv).await {
-                debug!(%error, "an introduced joiner was not served");
+                debug!(%error, "failed to serve a join request relayed by a member");
             }
             drop(permit);
         });
     }
     let Some(kind) = kind.and_then(StreamKind::from_byte) else {
-        count(&shared.counts.streams_refused);
+        increment(&shared.counts.streams_refused);
         let _ = send.reset(close::PROTOCOL.into());
         let _ = recv.stop(close::PROTOCOL.into());
         return;
@@ -71,10 +71,10 @@ async fn dispatch(
     }
 }
 
-/// Gossip from a peer that has no libp2p connection to this node.
+/// Receives a gossip message pushed by a peer that has no libp2p connection to this node.
 async fn receive_push(shared: &Shared, mut recv: quinn::RecvStream) {
     let bytes = timeout(PUSH_DEADLINE, recv.read_to_end(GOSSIP_BYTES_MAX)).await.ok().and_then(Result::ok);
     if bytes.is_none_or(|bytes| shared.events.try_send(NetEvent::Gossip { bytes: bytes.into() }).is_err()) {
-        count(&shared.counts.gossip_dropped);
+        increment(&shared.counts.gossip_dropped);
     }
 }

@@ -1,8 +1,8 @@
-//! Carries out the outputs of the path machine. It never waits for anything else.
+//! The task that executes the outputs of the path state machine. It never blocks on anything else.
 
 use super::Shared;
 use super::addresses;
-use super::dial::{self, Via};
+use super::dial::{self, DialPaths};
 use crate::hello::close;
 use crate::ip::canonical;
 use crate::limit::TUNNEL_DIALS_MAX;
@@ -20,30 +20,31 @@ const MIGRATION_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) async fn run(shared: Arc<Shared>) {
     let tunnel_dials = Arc::new(Semaphore::new(TUNNEL_DIALS_MAX));
     loop {
-        let mut is_observed = false;
+        let mut addresses_changed = false;
         for output in shared.socket.next_outputs().await {
             match output {
                 Output::Dial(peer) => redial(&shared, peer),
                 Output::OpenTunnel(peer) => open_tunnel(&shared, &tunnel_dials, peer),
-                Output::PathChanged(peer) => path_changed(&shared, peer),
+                Output::PathChanged(peer) => handle_path_change(&shared, peer),
                 Output::Close(peer) => {
                     if let Some(link) = shared.links.get(&peer) {
                         link.connection.close(close::OUT_OF_CONTACT.into(), b"another node has its address");
                     }
                 }
-                Output::Heard { peer } => shared.gate.heard_indirectly(peer),
-                Output::Observed => is_observed = true,
-                // The socket sent these.
+                Output::AliveWithoutPath { peer } => shared.gate.handle_alive_without_link(peer),
+                Output::ObservedAddressesChanged => addresses_changed = true,
+                // The socket has already sent these.
                 Output::Send { .. } => {}
             }
         }
-        if is_observed {
+        if addresses_changed {
             addresses::refresh(&shared);
         }
     }
 }
 
-/// Tells the path machine of peers that quinn followed to a new address. quinn has no event for that.
+/// Polls for peers that QUIC migrated to a new address, and reports them to the path state machine. quinn has
+/// no event for migration.
 pub(crate) async fn watch_migrations(shared: Arc<Shared>) {
     loop {
         tokio::time::sleep(MIGRATION_CHECK_INTERVAL).await;
@@ -56,26 +57,27 @@ pub(crate) async fn watch_migrations(shared: Arc<Shared>) {
     }
 }
 
-fn target(shared: &Shared, node: NodeId) -> PeerAddress {
+fn dial_target(shared: &Shared, node: NodeId) -> PeerAddress {
     PeerAddress { node, addresses: shared.socket.with_paths(|paths, _| paths.addresses_of(node)) }
 }
 
 fn redial(shared: &Arc<Shared>, peer: NodeId) {
     shared.route_found.notify_waiters();
-    // Silence is normal on scheduled links. Their peers have neither paths nor known addresses.
+    // Scheduled links are expected to be unresponsive. Peers on them have neither path support nor known
+    // addresses.
     let may_be_scheduled = shared.links.get(&peer).is_some_and(|link| link.features.is_none())
         && shared.peer_addresses(peer).is_none();
     if !may_be_scheduled && !shared.options.is_scheduled {
-        dial::start(shared, target(shared, peer), Via::AnyPath);
+        dial::start(shared, dial_target(shared, peer), DialPaths::AnyPath);
     }
 }
 
 fn open_tunnel(shared: &Arc<Shared>, dials: &Arc<Semaphore>, peer: NodeId) {
-    // The machine asks again.
+    // Without a permit, skip the attempt: the path state machine requests the tunnel again.
     let Ok(permit) = Arc::clone(dials).try_acquire_owned() else { return };
     let task = Arc::clone(shared);
     shared.spawn(async move {
-        if let Some(tunnel) = dial::first_tunnel(&task, &target(&task, peer)).await {
+        if let Some(tunnel) = dial::open_first_tunnel(&task, &dial_target(&task, peer)).await {
             let tunnel = tunnel.keep();
             task.socket.with_paths(|paths, now| paths.handle_tunnel_open(now, peer, tunnel));
         }
@@ -83,11 +85,12 @@ fn open_tunnel(shared: &Arc<Shared>, dials: &Arc<Semaphore>, peer: NodeId) {
     });
 }
 
-fn path_changed(shared: &Shared, peer: NodeId) {
+fn handle_path_change(shared: &Shared, peer: NodeId) {
     let Some(link) = shared.links.get(&peer) else { return };
     congestion::on_path_change(&link.connection);
     if link.features.is_some() {
-        // Its acknowledgement tells quinn what was lost, long before a backed-off timer would.
+        // The acknowledgement of this datagram lets quinn detect losses long before its backed-off timer
+        // would.
         let _ = link.connection.send_datagram(Bytes::new());
     }
     let Some(path) = shared.socket.with_paths(|paths, now| paths.path_of(now, peer)) else { return };

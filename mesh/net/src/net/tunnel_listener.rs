@@ -1,10 +1,10 @@
 //! Incoming tunnels. Until its peer is linked, each counts against a limit for its source address.
 
 use super::Shared;
-use crate::counters::count;
-use crate::limit::{HELLO_DEADLINE, STRANGER_TUNNELS_MAX, STRANGER_TUNNELS_PER_SOURCE_MAX};
+use crate::counters::increment;
+use crate::limit::{HELLO_DEADLINE, UNLINKED_TUNNELS_MAX, UNLINKED_TUNNELS_PER_SOURCE_MAX};
 use crate::tls;
-use crate::tunnel::{Permit, limits, start};
+use crate::tunnel::{Permit, spawn_tunnel, websocket_limits};
 use std::io;
 use std::net::{IpAddr, Ipv6Addr};
 use std::sync::{Arc, Weak};
@@ -16,17 +16,17 @@ use tokio_websockets::ServerBuilder;
 use tracing::debug;
 
 #[derive(Default)]
-struct Strangers(Vec<Weak<IpAddr>>);
+struct TunnelLimiter(Vec<Weak<IpAddr>>);
 
-impl Strangers {
-    fn admit(&mut self, ip: IpAddr) -> Option<Permit> {
+impl TunnelLimiter {
+    fn try_acquire(&mut self, ip: IpAddr) -> Option<Permit> {
         let source = match ip.to_canonical() {
             IpAddr::V6(ip) => Ipv6Addr::from(u128::from(ip) >> 64 << 64).into(),
             ip => ip,
         };
         self.0.retain(|permit| permit.strong_count() > 0);
-        let same = self.0.iter().filter_map(Weak::upgrade).filter(|other| **other == source).count();
-        if self.0.len() >= STRANGER_TUNNELS_MAX || same >= STRANGER_TUNNELS_PER_SOURCE_MAX {
+        let from_source = self.0.iter().filter_map(Weak::upgrade).filter(|other| **other == source).count();
+        if self.0.len() >= UNLINKED_TUNNELS_MAX || from_source >= UNLINKED_TUNNELS_PER_SOURCE_MAX {
             return None;
         }
         let permit = Arc::new(source);
@@ -41,7 +41,7 @@ pub(crate) async fn accept_all(
     mut from_mesh_port: mpsc::Receiver<TcpStream>,
     fallback: Option<TcpListener>,
 ) {
-    let mut strangers = Strangers::default();
+    let mut limiter = TunnelLimiter::default();
     loop {
         let on_fallback_port = async { Some(fallback.as_ref()?.accept().await) };
         let accepted = tokio::select! {
@@ -54,9 +54,9 @@ pub(crate) async fn accept_all(
             tokio::time::sleep(Duration::from_millis(100)).await;
             continue;
         };
-        match stream.peer_addr().ok().and_then(|source| strangers.admit(source.ip())) {
+        match stream.peer_addr().ok().and_then(|source| limiter.try_acquire(source.ip())) {
             Some(permit) => shared.spawn(accept(Arc::clone(&shared), stream, permit)),
-            None => count(&shared.counts.handshakes_refused),
+            None => increment(&shared.counts.handshakes_refused),
         }
     }
 }
@@ -65,13 +65,13 @@ async fn accept(shared: Arc<Shared>, stream: TcpStream, permit: Permit) {
     let handshake = async {
         stream.set_nodelay(true)?;
         let stream = shared.tls.accept(stream).await?;
-        let peer = tls::peer_of_stream(stream.get_ref().1).ok_or(io::ErrorKind::InvalidData)?;
-        let server = ServerBuilder::new().limits(limits());
+        let peer = tls::stream_peer(stream.get_ref().1).ok_or(io::ErrorKind::InvalidData)?;
+        let server = ServerBuilder::new().limits(websocket_limits());
         let (_, websocket) = server.accept(stream).await.map_err(io::Error::other)?;
         Ok::<_, io::Error>((peer, websocket))
     };
     match timeout(HELLO_DEADLINE, handshake).await {
-        Ok(Ok((peer, websocket))) => drop(start(&shared.socket, peer, websocket, Some(permit))),
+        Ok(Ok((peer, websocket))) => drop(spawn_tunnel(&shared.socket, peer, websocket, Some(permit))),
         Ok(Err(error)) => debug!(%error, "a tunnel handshake failed"),
         Err(_) => debug!("a tunnel handshake timed out"),
     }
@@ -82,13 +82,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_source_cannot_take_the_places_of_others() {
-        let mut strangers = Strangers::default();
-        let mut admit = |ip: String| strangers.admit(ip.parse().expect("an address"));
+    fn one_source_cannot_take_all_permits() {
+        let mut limiter = TunnelLimiter::default();
+        let mut admit = |ip: String| limiter.try_acquire(ip.parse().expect("an address"));
         let mut held: Vec<_> = (0..500).filter_map(|n| admit(format!("2001:db8::{n}"))).collect();
-        assert_eq!(held.len(), STRANGER_TUNNELS_PER_SOURCE_MAX);
+        assert_eq!(held.len(), UNLINKED_TUNNELS_PER_SOURCE_MAX);
         held.extend((0..250).filter_map(|n| admit(format!("::ffff:192.0.2.{n}"))));
-        assert_eq!(held.len(), STRANGER_TUNNELS_MAX);
+        assert_eq!(held.len(), UNLINKED_TUNNELS_MAX);
         held.swap_remove(0);
         assert!(admit("2001:db8::1".into()).is_some());
     }

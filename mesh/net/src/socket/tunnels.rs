@@ -14,33 +14,34 @@ use tokio::sync::mpsc;
 #[derive(Default)]
 pub(crate) struct Tunnels {
     open: Mutex<BTreeMap<SocketAddr, (NodeId, mpsc::Sender<Bytes>)>>,
-    opened: AtomicU64,
+    next_number: AtomicU64,
 }
 
 impl Tunnels {
     /// Queues datagrams. A full queue drops them, so that QUIC's congestion control sees the loss.
     pub(crate) fn send<'a>(&self, tunnel: SocketAddr, datagrams: impl Iterator<Item = &'a [u8]>) {
-        if let Some((_, queue)) = self.open().get(&tunnel) {
+        if let Some((_, queue)) = self.lock_open().get(&tunnel) {
             datagrams.for_each(|datagram| drop(queue.try_send(Bytes::copy_from_slice(datagram))));
         }
     }
 
     pub(crate) fn close_all(&self) {
-        self.open().clear();
+        self.lock_open().clear();
     }
 
     pub(crate) fn insert(&self, peer: NodeId, queue: mpsc::Sender<Bytes>) -> SocketAddr {
-        let address = tunnel_address(self.opened.fetch_add(1, Ordering::Relaxed));
-        let mut open = self.open();
-        let of_peer: Vec<_> = open.iter().filter(|(_, (node, _))| *node == peer).map(|(at, _)| *at).collect();
-        if of_peer.len() >= TUNNELS_PER_PEER_MAX {
-            open.remove(&of_peer[0]);
+        let address = tunnel_address(self.next_number.fetch_add(1, Ordering::Relaxed));
+        let mut open = self.lock_open();
+        let peer_tunnels: Vec<_> =
+            open.iter().filter(|(_, (node, _))| *node == peer).map(|(at, _)| *at).collect();
+        if peer_tunnels.len() >= TUNNELS_PER_PEER_MAX {
+            open.remove(&peer_tunnels[0]);
         }
         open.insert(address, (peer, queue));
         address
     }
 
-    pub(crate) fn open(&self) -> MutexGuard<'_, BTreeMap<SocketAddr, (NodeId, mpsc::Sender<Bytes>)>> {
+    pub(crate) fn lock_open(&self) -> MutexGuard<'_, BTreeMap<SocketAddr, (NodeId, mpsc::Sender<Bytes>)>> {
         self.open.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -1,4 +1,4 @@
-//! TCP connections for tunnels, through an HTTP CONNECT proxy where the environment names one.
+//! TCP connections for tunnels, through an HTTP CONNECT proxy if the environment specifies one.
 
 use crate::error::{Failure, ProxyError};
 use crate::limit::DIAL_DEADLINE;
@@ -17,11 +17,11 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::time::timeout;
 use tower_service::Service;
 
-/// `HTTPS_PROXY`, `ALL_PROXY` and `NO_PROXY`.
+/// The proxy settings from `HTTPS_PROXY`, `ALL_PROXY` and `NO_PROXY`.
 static PROXIES: LazyLock<Matcher> = LazyLock::new(Matcher::from_env);
 const BACKLOG: i32 = 128;
 
-/// Listens for tunnels. `::` takes IPv4 too.
+/// Listens for tunnels. `::` also accepts IPv4.
 pub(crate) fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     let socket = socket2::Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
     if address.is_ipv6() {
@@ -34,23 +34,23 @@ pub(crate) fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     TcpListener::from_std(socket.into())
 }
 
-/// Connects through the proxy, if there is one. A private address may be on this side of it, and is
-/// also tried directly.
+/// Connects to `address`, through the proxy if one is configured. A private address may be reachable without
+/// the proxy, so it is also tried directly.
 pub(super) async fn connect(address: SocketAddr) -> Result<TcpStream, Failure> {
-    let direct = async { TcpStream::connect(address).await.map_err(failure) };
+    let direct = async { TcpStream::connect(address).await.map_err(classify_io_error) };
     let direct = async { timeout(DIAL_DEADLINE, direct).await.unwrap_or(Err(Failure::Timeout)) };
     let stream = match proxy_for(address) {
         None => direct.await?,
         Some((proxy, target)) if crate::ip::is_private(address.ip()) => {
-            select_ok([direct.boxed(), connect_through(proxy, target).boxed()]).await?.0
+            select_ok([direct.boxed(), connect_via_proxy(proxy, target).boxed()]).await?.0
         }
-        Some((proxy, target)) => connect_through(proxy, target).await?,
+        Some((proxy, target)) => connect_via_proxy(proxy, target).await?,
     };
-    stream.set_nodelay(true).map_err(failure)?;
+    stream.set_nodelay(true).map_err(classify_io_error)?;
     Ok(stream)
 }
 
-/// The proxy for connections to the internet, without its credentials.
+/// Returns the URL of the proxy used for connections to the internet, without its credentials.
 pub fn proxy() -> Option<String> {
     proxy_for(([192, 0, 2, 1], 443).into()).map(|(proxy, _)| proxy.uri().to_string())
 }
@@ -60,7 +60,7 @@ fn proxy_for(address: SocketAddr) -> Option<(Intercept, Uri)> {
     Some((PROXIES.intercept(&target)?, target))
 }
 
-async fn connect_through(proxy: Intercept, target: Uri) -> Result<TcpStream, Failure> {
+async fn connect_via_proxy(proxy: Intercept, target: Uri) -> Result<TcpStream, Failure> {
     let failed = |cause| Failure::Proxy { proxy: proxy.uri().to_string(), cause };
     if proxy.uri().scheme_str() != Some("http") {
         return Err(failed(ProxyError::UnsupportedScheme));
@@ -85,7 +85,7 @@ async fn connect_through(proxy: Intercept, target: Uri) -> Result<TcpStream, Fai
     }
 }
 
-fn failure(error: io::Error) -> Failure {
+fn classify_io_error(error: io::Error) -> Failure {
     match error.kind() {
         ErrorKind::ConnectionRefused => Failure::Refused,
         ErrorKind::TimedOut => Failure::Timeout,

@@ -1,4 +1,4 @@
-//! Blobs between real stores.
+//! Tests of blob storage and transfer between real stores.
 
 use crate::common::{self, link, start};
 use bytes::Bytes;
@@ -27,10 +27,10 @@ async fn a_blob_of_8_mib_is_fetched_and_verified() {
     let bytes = content(1);
     let hash = b.net.add_blob(bytes.clone()).await.expect("added");
     assert_eq!(hash, Hash::of(&bytes));
-    assert_eq!(a.net.blob(hash).await.expect("asked"), None);
+    assert_eq!(a.net.blob(hash).await.expect("read"), None);
     link(&mut a, &mut b).await;
     a.net.fetch_blob(hash, SIZE as u64, &[b.id]).await.expect("fetched");
-    assert!(a.net.blob(hash).await.expect("asked").expect("complete") == bytes);
+    assert!(a.net.blob(hash).await.expect("read").expect("complete") == bytes);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -41,16 +41,19 @@ async fn a_blob_larger_than_expected_is_not_fetched() {
     let before = a.net.counters().quinn_received_bytes;
     let error = a.net.fetch_blob(hash, SIZE as u64 - 1, &[b.id]).await.expect_err("too large");
     assert!(matches!(error, FetchError::TooLarge { size, .. } if size == SIZE as u64), "{error}");
-    assert!(a.net.counters().quinn_received_bytes - before < 64 * 1024, "only the proof of its size came");
+    assert!(
+        a.net.counters().quinn_received_bytes - before < 64 * 1024,
+        "only the size proof was transferred"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_get_asks_the_gate_and_a_denied_one_goes_to_the_next_provider() {
+async fn every_request_is_checked_by_the_gate_and_a_denied_fetch_tries_the_next_provider() {
     let (mut a, mut b, mut c) = (start(1).await, start(2).await, start(3).await);
     let bytes = content(3);
     let hash = b.net.add_blob(bytes.clone()).await.expect("added");
     link(&mut a, &mut b).await;
-    b.gate.blobs.store(false, Ordering::Relaxed);
+    b.gate.serves_blobs.store(false, Ordering::Relaxed);
     let error = a.net.fetch_blob(hash, SIZE as u64, &[b.id, c.id]).await.expect_err("denied");
     assert!(matches!(&error, FetchError::NoProvider { tried, .. } if tried.len() == 2), "{error}");
     assert_eq!(b.net.counters().blobs_denied, 1);
@@ -62,7 +65,7 @@ async fn every_get_asks_the_gate_and_a_denied_one_goes_to_the_next_provider() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_fetch_goes_on_from_a_second_provider_where_the_first_one_broke_off() {
+async fn an_interrupted_fetch_resumes_from_a_second_provider() {
     let (mut a, mut b, mut c) = (start(1).await, start(2).await, start(3).await);
     let bytes = Bytes::from([content(4), content(5), content(6), content(7)].concat());
     let size = bytes.len() as u64;
@@ -71,58 +74,61 @@ async fn a_fetch_goes_on_from_a_second_provider_where_the_first_one_broke_off() 
     link(&mut a, &mut b).await;
     link(&mut a, &mut c).await;
 
-    // The link to the first provider goes once a part has come.
+    // Close the link to the first provider once part of the blob has arrived.
     let before = a.net.counters().quinn_received_bytes;
     let (net, from) = (a.net.clone(), b.id);
     let first = tokio::spawn(async move { net.fetch_blob(hash, size, &[from]).await });
-    common::until("a part has come", || a.net.counters().quinn_received_bytes - before > size / 4).await;
+    common::wait_until("part of the blob has arrived", || {
+        a.net.counters().quinn_received_bytes - before > size / 4
+    })
+    .await;
     a.net.evict(b.id);
-    let error = first.await.expect("joined").expect_err("broke off");
+    let error = first.await.expect("joined").expect_err("interrupted");
     assert!(matches!(error, FetchError::NoProvider { .. }), "{error}");
 
     let before = a.net.counters().quinn_received_bytes;
     a.net.fetch_blob(hash, size, &[b.id, c.id]).await.expect("completed");
     let rest = a.net.counters().quinn_received_bytes - before;
-    assert!(rest < size - size / 8, "only the rest came: {rest} of {size}");
-    assert!(a.net.blob(hash).await.expect("asked").expect("complete") == bytes);
+    assert!(rest < size - size / 8, "only the remainder was transferred: {rest} of {size}");
+    assert!(a.net.blob(hash).await.expect("read").expect("complete") == bytes);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn blobs_outlive_the_process() {
+async fn blobs_survive_a_restart() {
     let a = start(1).await;
     let hash = a.net.add_blob(content(8)).await.expect("added");
     a.net.shutdown().await;
-    let (again, _events) = common::run(1, &a.gate, "127.0.0.1:0", true, a.dir.path()).await;
-    assert!(again.blob(hash).await.expect("asked").is_some());
+    let (restarted, _events) = common::start_net(1, &a.gate, "127.0.0.1:0", true, a.dir.path()).await;
+    assert!(restarted.blob(hash).await.expect("read").is_some());
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_blob_goes_in_and_out_in_pieces_each_verified() {
+async fn a_blob_is_written_and_read_in_verified_chunks() {
     let node = start(1).await;
     let bytes = content(5);
-    let pieces: Vec<_> = bytes.chunks(100_000).map(|piece| Ok(Bytes::copy_from_slice(piece))).collect();
-    let hash = node.net.add_blob_in_pieces(futures::stream::iter(pieces)).await.expect("added");
+    let chunks: Vec<_> = bytes.chunks(100_000).map(|chunk| Ok(Bytes::copy_from_slice(chunk))).collect();
+    let hash = node.net.add_blob_in_pieces(futures::stream::iter(chunks)).await.expect("added");
     assert_eq!(hash, Hash::of(&bytes));
-    assert!(node.net.has_blob(hash).await.expect("asked"));
+    assert!(node.net.has_blob(hash).await.expect("checked"));
 
     let read = async |range: std::ops::Range<u64>| {
-        let pieces: Vec<_> = node.net.blob_in_pieces(hash, range).collect().await;
-        pieces.into_iter().collect::<Result<Vec<Bytes>, _>>().map(|pieces| pieces.concat())
+        let chunks: Vec<_> = node.net.blob_in_pieces(hash, range).collect().await;
+        chunks.into_iter().collect::<Result<Vec<Bytes>, _>>().map(|chunks| chunks.concat())
     };
-    let all = SIZE as u64;
-    for (start, end) in [(0, all), (5, 6), (1_000, 1_000), (16_383, 70_001), (all - 3, all)] {
+    let size = SIZE as u64;
+    for (start, end) in [(0, size), (5, 6), (1_000, 1_000), (16_383, 70_001), (size - 3, size)] {
         let part = &bytes[start as usize..end as usize];
-        assert!(read(start..end).await.expect("whole") == part, "{start} to {end}");
+        assert!(read(start..end).await.expect("read") == part, "{start} to {end}");
     }
-    assert!(read(all - 3..all + 1).await.is_err(), "it has no such end");
+    assert!(read(size - 3..size + 1).await.is_err(), "the range extends past the end of the blob");
 
-    // What rotted on the disk is an error, and not another blob.
+    // Data corrupted on disk yields an error instead of wrong content.
     let file = node.dir.path().join("data").join(format!("{hash}.data"));
-    let mut rotten = std::fs::read(&file).expect("the blob's file");
-    rotten[SIZE / 2] ^= 1;
-    std::fs::write(&file, rotten).expect("written");
-    assert!(read(0..all).await.is_err());
-    assert!(read(0..1_000).await.is_ok(), "the rest of it is as it was");
+    let mut corrupted = std::fs::read(&file).expect("the blob's file");
+    corrupted[SIZE / 2] ^= 1;
+    std::fs::write(&file, corrupted).expect("written");
+    assert!(read(0..size).await.is_err());
+    assert!(read(0..1_000).await.is_ok(), "the undamaged part is still readable");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -141,12 +147,12 @@ async fn a_blob_is_deleted_only_after_it_was_neither_live_nor_used_for_the_grace
     assert!(orphan.exists());
 
     tokio::time::sleep(grace).await;
-    assert!(node.net.has_blob(hashes[1]).await.expect("asked"));
+    assert!(node.net.has_blob(hashes[1]).await.expect("checked"));
     assert_eq!(node.net.collect_blobs(&live, grace).await.expect("collected"), 2);
-    // The first was live a moment ago.
+    // The first blob was live in the previous call, so its grace period has not expired.
     assert_eq!(node.net.collect_blobs(&BTreeSet::new(), grace).await.expect("collected"), 0);
     for (hash, is_kept) in hashes.iter().zip([true, true, false, false]) {
-        assert_eq!(node.net.has_blob(*hash).await.expect("asked"), is_kept);
+        assert_eq!(node.net.has_blob(*hash).await.expect("checked"), is_kept);
         assert_eq!(file(*hash).exists(), is_kept);
     }
     assert!(!orphan.exists());

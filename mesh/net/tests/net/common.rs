@@ -1,4 +1,4 @@
-//! Real nodes on loopback: real quinn, real libp2p, real stores.
+//! Test helpers that run real nodes on loopback, with quinn, libp2p and blob stores.
 
 use orbweave_model::{Hash, MeshId, NodeId};
 use orbweave_net::{
@@ -13,25 +13,25 @@ use std::time::Duration;
 use tempfile::TempDir;
 use tokio::sync::mpsc;
 
-/// Generous: it bounds a hung test, it times nothing.
+/// A generous timeout that only stops a hung test. It does not measure performance.
 pub const DEADLINE: Duration = Duration::from_secs(60);
 pub const MESH: MeshId = MeshId([3; 32]);
 pub const ZONE: &str = "default";
 
 /// A gate whose hello is a password.
-pub struct Doorkeeper {
+pub struct PasswordGate {
     pub password: &'static str,
-    pub blobs: AtomicBool,
-    pub takes: Option<fn(IncomingStream)>,
+    pub serves_blobs: AtomicBool,
+    pub stream_handler: Option<fn(IncomingStream)>,
 }
 
-impl Doorkeeper {
-    pub fn knowing(password: &'static str) -> Self {
-        Self { password, blobs: AtomicBool::new(true), takes: None }
+impl PasswordGate {
+    pub fn new(password: &'static str) -> Self {
+        Self { password, serves_blobs: AtomicBool::new(true), stream_handler: None }
     }
 }
 
-impl Gate for Doorkeeper {
+impl Gate for PasswordGate {
     fn hello(&self) -> Vec<u8> {
         self.password.as_bytes().to_vec()
     }
@@ -41,11 +41,11 @@ impl Gate for Doorkeeper {
     }
 
     fn join(&self, peer: NodeId, request: &[u8]) -> BoxFuture<'static, Result<Vec<u8>, String>> {
-        let answer = match request {
+        let response = match request {
             b"token" => Ok(peer.as_bytes().to_vec()),
             _ => Err("this token was used up".to_owned()),
         };
-        Box::pin(async move { answer })
+        Box::pin(async move { response })
     }
 
     fn has_ticket(&self, token_hash: Hash) -> BoxFuture<'static, bool> {
@@ -53,11 +53,11 @@ impl Gate for Doorkeeper {
     }
 
     fn may_get(&self, _: NodeId, _: Hash) -> bool {
-        self.blobs.load(Ordering::Relaxed)
+        self.serves_blobs.load(Ordering::Relaxed)
     }
 
     fn take_stream(&self, stream: IncomingStream) -> Option<IncomingStream> {
-        match self.takes {
+        match self.stream_handler {
             Some(take) => {
                 take(stream);
                 None
@@ -71,7 +71,7 @@ pub struct Node {
     pub net: Net,
     pub id: NodeId,
     pub events: mpsc::Receiver<NetEvent>,
-    pub gate: Arc<Doorkeeper>,
+    pub gate: Arc<PasswordGate>,
     pub address: SocketAddr,
     pub dir: TempDir,
 }
@@ -81,47 +81,47 @@ pub fn secret(n: u8) -> SecretKey {
 }
 
 pub async fn start(n: u8) -> Node {
-    start_with(n, Doorkeeper::knowing("mesh"), "127.0.0.1:0", true).await
+    start_with(n, PasswordGate::new("mesh"), "127.0.0.1:0", true).await
 }
 
-pub async fn start_with(n: u8, gate: Doorkeeper, listen: &str, gossip: bool) -> Node {
+pub async fn start_with(n: u8, gate: PasswordGate, listen: &str, gossip: bool) -> Node {
     let dir = tempfile::tempdir().expect("a directory");
     let gate = Arc::new(gate);
     let config = config(n, &gate, listen, gossip, dir.path());
-    node(config, gate, dir).await
+    start_from_config(config, gate, dir).await
 }
 
-pub async fn start_in(n: u8, zone: &str) -> Node {
+pub async fn start_in_zone(n: u8, zone: &str) -> Node {
     let dir = tempfile::tempdir().expect("a directory");
-    let gate = Arc::new(Doorkeeper::knowing("mesh"));
+    let gate = Arc::new(PasswordGate::new("mesh"));
     let config = config(n, &gate, "127.0.0.1:0", true, dir.path());
-    node(NetConfig { zone: zone.to_owned(), ..config }, gate, dir).await
+    start_from_config(NetConfig { zone: zone.to_owned(), ..config }, gate, dir).await
 }
 
-/// One whose links are emulated, as `links` makes them for it.
-pub async fn start_over(n: u8, links: impl FnOnce(NodeId) -> EmulatedLinks) -> (Node, EmulatedLinks) {
+/// Starts a node over the emulated links that `links` creates for its id.
+pub async fn start_emulated(n: u8, links: impl FnOnce(NodeId) -> EmulatedLinks) -> (Node, EmulatedLinks) {
     let dir = tempfile::tempdir().expect("a directory");
-    let gate = Arc::new(Doorkeeper::knowing("mesh"));
+    let gate = Arc::new(PasswordGate::new("mesh"));
     let links = links(secret(n).node_id());
     let config = config(n, &gate, "127.0.0.1:0", true, dir.path());
-    (node_of(Net::start_over(links.clone(), config).await, gate, dir), links)
+    (into_node(Net::start_over(links.clone(), config).await, gate, dir), links)
 }
 
-async fn node(config: NetConfig, gate: Arc<Doorkeeper>, dir: TempDir) -> Node {
-    node_of(Net::start(config).await, gate, dir)
+async fn start_from_config(config: NetConfig, gate: Arc<PasswordGate>, dir: TempDir) -> Node {
+    into_node(Net::start(config).await, gate, dir)
 }
 
-type Started = Result<(Net, mpsc::Receiver<NetEvent>), NetError>;
+type StartResult = Result<(Net, mpsc::Receiver<NetEvent>), NetError>;
 
-fn node_of(started: Started, gate: Arc<Doorkeeper>, dir: TempDir) -> Node {
+fn into_node(started: StartResult, gate: Arc<PasswordGate>, dir: TempDir) -> Node {
     let (net, events) = started.expect("a network");
     let address = net.local_address().expect("an address");
     Node { id: net.id(), net, events, gate, address, dir }
 }
 
-pub async fn run(
+pub async fn start_net(
     n: u8,
-    gate: &Arc<Doorkeeper>,
+    gate: &Arc<PasswordGate>,
     listen: &str,
     gossip: bool,
     dir: &Path,
@@ -129,7 +129,7 @@ pub async fn run(
     Net::start(config(n, gate, listen, gossip, dir)).await.expect("a network")
 }
 
-fn config(n: u8, gate: &Arc<Doorkeeper>, listen: &str, gossip: bool, dir: &Path) -> NetConfig {
+fn config(n: u8, gate: &Arc<PasswordGate>, listen: &str, gossip: bool, dir: &Path) -> NetConfig {
     NetConfig {
         secret: secret(n),
         mesh: MESH,
@@ -143,29 +143,38 @@ fn config(n: u8, gate: &Arc<Doorkeeper>, listen: &str, gossip: bool, dir: &Path)
 }
 
 impl Node {
-    pub fn at(&self) -> PeerAddress {
+    pub fn peer_address(&self) -> PeerAddress {
         PeerAddress { node: self.id, addresses: vec![self.address] }
     }
 
-    /// The first event that `pick` wants; others are passed over.
-    pub async fn wait<T>(&mut self, what: &str, mut pick: impl FnMut(NetEvent) -> Option<T>) -> T {
+    /// Waits for the first event for which `pick` returns a value, and discards earlier events.
+    pub async fn wait_for_event<T>(
+        &mut self,
+        description: &str,
+        mut pick: impl FnMut(NetEvent) -> Option<T>,
+    ) -> T {
         let wait = async {
             loop {
-                let event = self.events.recv().await.expect("events go on");
+                let event = self.events.recv().await.expect("the event channel is open");
                 if let Some(picked) = pick(event) {
                     return picked;
                 }
             }
         };
-        tokio::time::timeout(DEADLINE, wait).await.unwrap_or_else(|_| panic!("no {what} came"))
+        tokio::time::timeout(DEADLINE, wait)
+            .await
+            .unwrap_or_else(|_| panic!("timed out waiting for event: {description}"))
     }
 
     pub async fn wait_up(&mut self, peer: NodeId) {
-        self.wait("link", |e| matches!(e, NetEvent::LinkUp { peer: p, .. } if p == peer).then_some(())).await;
+        self.wait_for_event("link", |e| {
+            matches!(e, NetEvent::LinkUp { peer: p, .. } if p == peer).then_some(())
+        })
+        .await;
     }
 
     pub async fn wait_down(&mut self, peer: NodeId) {
-        self.wait("end of the link", |e| {
+        self.wait_for_event("link down", |e| {
             matches!(e, NetEvent::LinkDown { peer: p } if p == peer).then_some(())
         })
         .await;
@@ -173,17 +182,19 @@ impl Node {
 }
 
 pub async fn link(a: &mut Node, b: &mut Node) {
-    a.net.dial(b.at());
+    a.net.dial(b.peer_address());
     a.wait_up(b.id).await;
     b.wait_up(a.id).await;
 }
 
-/// Polls a condition that nobody reports.
-pub async fn until(what: &str, mut holds: impl FnMut() -> bool) {
+/// Polls until a condition holds, for state changes that emit no event.
+pub async fn wait_until(description: &str, mut condition: impl FnMut() -> bool) {
     let poll = async {
-        while !holds() {
+        while !condition() {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
-    tokio::time::timeout(DEADLINE, poll).await.unwrap_or_else(|_| panic!("it never was so that {what}"));
+    tokio::time::timeout(DEADLINE, poll)
+        .await
+        .unwrap_or_else(|_| panic!("timed out waiting until {description}"));
 }

@@ -1,6 +1,6 @@
-//! Links between real endpoints: admission, streams, datagrams, restarts.
+//! Tests of links between real endpoints: admission, streams, datagrams and restarts.
 
-use crate::common::{self, Doorkeeper, link, run, secret, start, start_with, until};
+use crate::common::{self, PasswordGate, link, secret, start, start_net, start_with, wait_until};
 use bytes::Bytes;
 use orbweave_net::{NetError, NetEvent, PeerAddress, StreamKind};
 use std::sync::Arc;
@@ -15,7 +15,7 @@ async fn two_nodes_link_and_exchange_datagrams_and_streams() {
 
     assert!(a.net.send_datagram(b.id, "ping".into()));
     let (from, bytes) = b
-        .wait("datagram", |e| match e {
+        .wait_for_event("datagram", |e| match e {
             NetEvent::Datagram { peer, bytes } => Some((peer, bytes)),
             _ => None,
         })
@@ -23,13 +23,13 @@ async fn two_nodes_link_and_exchange_datagrams_and_streams() {
     assert_eq!((from, &bytes[..]), (a.id, &b"ping"[..]));
     assert!(!a.net.send_datagram(b.id, Bytes::from(vec![0; 1101])), "too long for every path");
 
-    // Longer than the first write takes along, in both directions.
+    // The payload is longer than the part sent with the kind byte, and is sent in both directions.
     let payload: Vec<u8> = (0..100_000u32).map(|n| n as u8).collect();
     let (mut send, mut recv) = a.net.open(b.id, StreamKind::Invoke).await.expect("a stream");
     send.write_all(&payload).await.expect("written");
     send.finish().expect("finished");
     let (peer, kind, mut reply, mut request) = b
-        .wait("stream", |e| match e {
+        .wait_for_event("stream", |e| match e {
             NetEvent::Stream { peer, kind, send, recv } => Some((peer, kind, send, recv)),
             _ => None,
         })
@@ -48,13 +48,13 @@ async fn two_nodes_link_and_exchange_datagrams_and_streams() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_empty_stream_still_names_its_kind() {
+async fn an_empty_stream_still_carries_its_kind() {
     let (mut a, mut b) = (start(1).await, start(2).await);
     link(&mut a, &mut b).await;
     let (mut send, _recv) = a.net.open(b.id, StreamKind::Sync).await.expect("a stream");
     send.finish().expect("finished");
     let kind = b
-        .wait("stream", |e| match e {
+        .wait_for_event("stream", |e| match e {
             NetEvent::Stream { kind, .. } => Some(kind),
             _ => None,
         })
@@ -65,16 +65,16 @@ async fn an_empty_stream_still_names_its_kind() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_with_another_key_than_expected_is_not_linked() {
     let (a, b) = (start(1).await, start(2).await);
-    let stranger = secret(9).node_id();
-    a.net.dial(PeerAddress { node: stranger, addresses: vec![b.address] });
-    let refused = orbweave_net::join(&secret(8), stranger, &[b.address], |_| Ok(()), b"token".to_vec()).await;
+    let wrong_id = secret(9).node_id();
+    a.net.dial(PeerAddress { node: wrong_id, addresses: vec![b.address] });
+    let refused = orbweave_net::join(&secret(8), wrong_id, &[b.address], |_| Ok(()), b"token".to_vec()).await;
     assert!(matches!(refused, Err(NetError::Unreachable { .. })), "{refused:?}");
     assert!(a.net.peers().is_empty() && b.net.peers().is_empty());
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_peer_that_the_gate_refuses_gets_the_reason_and_no_datagram_of_its_passes() {
-    // The dialler admits the acceptor, so only the acceptor's word keeps it out.
+async fn a_refused_peer_gets_the_reason_and_cannot_send_datagrams() {
+    // The dialler admits the acceptor, so only the acceptor's refusal prevents the link.
     struct Lenient;
     impl orbweave_net::Gate for Lenient {
         fn hello(&self) -> Vec<u8> {
@@ -108,7 +108,7 @@ async fn a_peer_that_the_gate_refuses_gets_the_reason_and_no_datagram_of_its_pas
     })
     .await
     .expect("a network");
-    net.dial(b.at());
+    net.dial(b.peer_address());
     let event =
         tokio::time::timeout(common::DEADLINE, events.recv()).await.expect("in time").expect("an event");
     match event {
@@ -120,49 +120,49 @@ async fn a_peer_that_the_gate_refuses_gets_the_reason_and_no_datagram_of_its_pas
     }
     assert!(!net.send_datagram(b.id, "let me in".into()));
     assert!(matches!(net.open(b.id, StreamKind::Sync).await, Err(NetError::NoLink(_))));
-    let first = b.wait("refusal", Some).await;
+    let first = b.wait_for_event("refusal", Some).await;
     assert!(matches!(first, NetEvent::Refused { peer: Some(p), .. } if p == net.id()), "{first:?}");
     assert!(b.events.try_recv().is_err());
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_stranger_joins_over_the_same_port_once_it_checked_the_mesh() {
+async fn a_new_node_joins_on_the_mesh_port_after_verifying_the_mesh() {
     let issuer = start(1).await;
     let me = secret(7);
-    let ask = |request: &[u8], check: fn(&[u8]) -> Result<(), String>| {
+    let try_join = |request: &[u8], check: fn(&[u8]) -> Result<(), String>| {
         let (me, request) = (me.clone(), request.to_vec());
-        let (id, at) = (issuer.id, [issuer.address]);
-        async move { orbweave_net::join(&me, id, &at, check, request).await }
+        let (id, addresses) = (issuer.id, [issuer.address]);
+        async move { orbweave_net::join(&me, id, &addresses, check, request).await }
     };
     let admitted =
-        ask(b"token", |hello| if hello == b"mesh" { Ok(()) } else { Err("another mesh".into()) }).await;
+        try_join(b"token", |hello| if hello == b"mesh" { Ok(()) } else { Err("another mesh".into()) }).await;
     assert_eq!(admitted.expect("a certificate"), me.node_id().as_bytes());
 
-    let used_up = ask(b"old token", |_| Ok(())).await;
+    let used_up = try_join(b"old token", |_| Ok(())).await;
     assert_eq!(used_up.expect_err("refused").to_string(), "refused: by the peer: this token was used up");
 
-    let wrong_mesh = ask(b"token", |_| Err("this is another mesh".into())).await;
+    let wrong_mesh = try_join(b"token", |_| Err("this is another mesh".into())).await;
     assert_eq!(wrong_mesh.expect_err("refused").to_string(), "refused: this is another mesh");
-    assert!(issuer.net.peers().is_empty(), "a stranger is no peer");
+    assert!(issuer.net.peers().is_empty(), "a joining node is not a linked peer");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn simultaneous_dials_leave_one_connection_and_tell_of_one_link() {
+async fn simultaneous_dials_leave_one_connection_and_report_one_link() {
     for _ in 0..10 {
         let (mut a, mut b) = (start(1).await, start(2).await);
-        a.net.dial(b.at());
-        b.net.dial(a.at());
+        a.net.dial(b.peer_address());
+        b.net.dial(a.peer_address());
         a.wait_up(b.id).await;
         b.wait_up(a.id).await;
-        // What is sent over whichever connection is left arrives; a datagram may fall into the change.
-        let mut crossed = false;
+        // Datagrams arrive over whichever connection remains, but one may be lost during the switch.
+        let mut delivered = false;
         let deadline = Instant::now() + common::DEADLINE;
-        while !crossed {
-            assert!(Instant::now() < deadline, "no datagram crossed");
+        while !delivered {
+            assert!(Instant::now() < deadline, "no datagram was delivered");
             a.net.send_datagram(b.id, "over".into());
             let event = tokio::time::timeout(Duration::from_millis(100), b.events.recv()).await;
             match event {
-                Ok(Some(NetEvent::Datagram { .. })) => crossed = true,
+                Ok(Some(NetEvent::Datagram { .. })) => delivered = true,
                 Ok(Some(event @ (NetEvent::LinkDown { .. } | NetEvent::LinkUp { .. }))) => {
                     panic!("{event:?}")
                 }
@@ -176,23 +176,26 @@ async fn simultaneous_dials_leave_one_connection_and_tell_of_one_link() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn while_one_of_two_connections_takes_over_nothing_is_lost() {
+async fn no_data_is_lost_while_one_connection_supersedes_another() {
     for _ in 0..20 {
-        let (mut a, mut b) = (start(1).await, start_with(2, echoing(), "127.0.0.1:0", true).await);
-        a.net.dial(b.at());
-        b.net.dial(a.at());
-        // From the first moment on: the other connection may still be in the making.
+        let (mut a, mut b) = (start(1).await, start_with(2, echo_gate(), "127.0.0.1:0", true).await);
+        a.net.dial(b.peer_address());
+        b.net.dial(a.peer_address());
+        // Start sending immediately, while the other connection may still be in its handshake.
         a.wait_up(b.id).await;
         let (mut send, mut recv) = a.net.open(b.id, StreamKind::Sync).await.expect("a stream");
         send.write_all(b"begun, ").await.expect("written");
         for n in 0..50u8 {
-            assert!(a.net.send_datagram(b.id, vec![n].into()), "the link is gone at datagram {n}");
+            assert!(a.net.send_datagram(b.id, vec![n].into()), "the link is down at datagram {n}");
             let arrived = |e| matches!(e, NetEvent::Datagram { bytes, .. } if bytes[..] == [n]).then_some(());
-            b.wait("datagram", arrived).await;
-            assert!(b.net.send_datagram(a.id, vec![n].into()), "the way back is gone at datagram {n}");
-            a.wait("datagram", arrived).await;
+            b.wait_for_event("datagram", arrived).await;
+            assert!(
+                b.net.send_datagram(a.id, vec![n].into()),
+                "the reverse direction is down at datagram {n}"
+            );
+            a.wait_for_event("datagram", arrived).await;
         }
-        // What was begun over the one that goes can still be ended.
+        // A stream opened on the superseded connection can still be finished.
         send.write_all(b"ended").await.expect("written");
         send.finish().expect("finished");
         assert_eq!(recv.read_to_end(1024).await.expect("read"), b"begun, ended");
@@ -202,16 +205,16 @@ async fn while_one_of_two_connections_takes_over_nothing_is_lost() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_peer_that_restarted_on_its_port_is_noticed_by_its_first_packet() {
+async fn a_peer_restarted_on_the_same_port_is_detected_with_one_packet() {
     let mut a = start(1).await;
     let dir = tempfile::tempdir().expect("a directory");
-    let gate = Arc::new(Doorkeeper::knowing("mesh"));
-    // A runtime of its own, dropped without a good-bye, stands for a killed process.
-    let life = tokio::runtime::Runtime::new().expect("a runtime");
+    let gate = Arc::new(PasswordGate::new("mesh"));
+    // A separate runtime, dropped without closing its connections, simulates a killed process.
+    let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     let (port, id) = {
         let (gate, dir) = (Arc::clone(&gate), dir.path().to_owned());
-        let (net, mut events) = life
-            .spawn(async move { run(2, &gate, "127.0.0.1:0", false, &dir).await })
+        let (net, mut events) = runtime
+            .spawn(async move { start_net(2, &gate, "127.0.0.1:0", false, &dir).await })
             .await
             .expect("started");
         let address = net.local_address().expect("an address");
@@ -221,30 +224,35 @@ async fn a_peer_that_restarted_on_its_port_is_noticed_by_its_first_packet() {
         std::mem::forget(events);
         (address.port(), net.id())
     };
-    life.shutdown_background();
+    runtime.shutdown_background();
     let fresh = tempfile::tempdir().expect("a directory");
     let listen = format!("127.0.0.1:{port}");
-    until("the port is free", || std::net::UdpSocket::bind(&listen).is_ok()).await;
-    let (again, _events) = run(2, &gate, &listen, false, fresh.path()).await;
-    // Unless a keep-alive did so already, this packet meets the new life, which answers with a reset.
-    let began = Instant::now();
+    wait_until("the port is free", || std::net::UdpSocket::bind(&listen).is_ok()).await;
+    let (restarted, _events) = start_net(2, &gate, &listen, false, fresh.path()).await;
+    // Unless a keep-alive got there first, this packet reaches the restarted node, which responds with a
+    // reset.
+    let started = Instant::now();
     a.net.send_datagram(id, "are you there?".into());
     a.wait_down(id).await;
-    assert!(began.elapsed() < Duration::from_secs(5), "by a reset, not by a timeout: {:?}", began.elapsed());
-    again.shutdown().await;
+    assert!(
+        started.elapsed() < Duration::from_secs(5),
+        "expected a reset, not a timeout: {:?}",
+        started.elapsed()
+    );
+    restarted.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restarted_peer_that_dials_first_replaces_its_old_link() {
     let mut a = start(1).await;
     let b = start(2).await;
-    let first = b.at();
+    let first = b.peer_address();
     a.net.dial(first);
     a.wait_up(b.id).await;
-    // The same node once more, elsewhere: a new boot.
+    // Start the same node again at another address, with a new boot id.
     let fresh = tempfile::tempdir().expect("a directory");
-    let (again, _events) = run(2, &b.gate, "127.0.0.1:0", true, fresh.path()).await;
-    again.dial(a.at());
+    let (restarted, _events) = start_net(2, &b.gate, "127.0.0.1:0", true, fresh.path()).await;
+    restarted.dial(a.peer_address());
     a.wait_down(b.id).await;
     a.wait_up(b.id).await;
     assert_eq!(a.net.peers(), vec![b.id]);
@@ -260,10 +268,10 @@ async fn an_evicted_peer_is_down_and_can_be_admitted_again() {
     link(&mut a, &mut b).await;
 }
 
-/// A gate that answers each stream with what came over it.
-fn echoing() -> Doorkeeper {
-    let mut gate = Doorkeeper::knowing("mesh");
-    gate.takes = Some(|mut stream| {
+/// Returns a gate that echoes the contents of each stream.
+fn echo_gate() -> PasswordGate {
+    let mut gate = PasswordGate::new("mesh");
+    gate.stream_handler = Some(|mut stream| {
         tokio::spawn(async move {
             let bytes = stream.recv.read_to_end(1024).await.expect("read");
             stream.send.write_all(&bytes).await.expect("written");
@@ -275,7 +283,7 @@ fn echoing() -> Doorkeeper {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_gate_may_take_streams_on_the_links_own_task() {
     let mut a = start(1).await;
-    let mut b = start_with(2, echoing(), "127.0.0.1:0", true).await;
+    let mut b = start_with(2, echo_gate(), "127.0.0.1:0", true).await;
     link(&mut a, &mut b).await;
     let (mut send, mut recv) = a.net.open(b.id, StreamKind::Invoke).await.expect("a stream");
     send.write_all(b"echo").await.expect("written");

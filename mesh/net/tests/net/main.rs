@@ -1,4 +1,4 @@
-//! The promises of the crate, by subject, between real endpoints on loopback.
+//! Integration tests of the crate, grouped by subject, with real endpoints on loopback.
 
 mod blobs;
 mod common;

@@ -1,6 +1,6 @@
-//! Relays, tunnels and introductions between real endpoints.
+//! Tests of relays, tunnels and introductions between real endpoints.
 
-use crate::common::{DEADLINE, Node, link, secret, start, start_over, until};
+use crate::common::{DEADLINE, Node, link, secret, start, start_emulated, wait_until};
 use orbweave_links::{LinkLine, Member, Plan};
 use orbweave_model::{Hash, NodeId, Wall};
 use orbweave_net::traversal::{self, Failure, JoinError, Joined, PathKind};
@@ -8,7 +8,7 @@ use orbweave_net::{EmulatedLinks, NetEvent, PeerAddress, StreamKind};
 use std::net::SocketAddr;
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 
-/// All links work, except between these pairs of nodes.
+/// Returns a plan in which all links work except those between the pairs of nodes in `cuts`.
 fn plan(cuts: &[(u8, u8)]) -> Plan {
     let cut = |(a, b): &(u8, u8)| LinkLine {
         between: vec![format!("node-{a}"), format!("node-{b}")],
@@ -20,12 +20,12 @@ fn plan(cuts: &[(u8, u8)]) -> Plan {
     Plan { default, links: cuts.iter().map(cut).collect(), ..Plan::default() }
 }
 
-/// Nodes 1 to 4 on emulated links.
-async fn four(cuts: &[(u8, u8)]) -> ([Node; 4], impl Fn(&[(u8, u8)]) + use<>) {
+/// Starts nodes 1 to 4 on emulated links. Also returns a function that changes which links are cut.
+async fn start_four_nodes(cuts: &[(u8, u8)]) -> ([Node; 4], impl Fn(&[(u8, u8)]) + use<>) {
     let (mut nodes, mut all) = (Vec::new(), Vec::new());
     for n in 1..=4 {
         let links = |id| EmulatedLinks::new(Member { id, name: format!("node-{n}") }, plan(cuts), Wall(0));
-        let (node, links) = start_over(n, links).await;
+        let (node, links) = start_emulated(n, links).await;
         nodes.push(node);
         all.push(links);
     }
@@ -40,7 +40,7 @@ fn path(from: &Node, to: NodeId) -> Option<PathKind> {
     from.net.paths().peers.iter().find(|path| path.peer == to).map(|path| path.path)
 }
 
-/// A TCP port that leads to the node. UDP to it reaches nobody.
+/// Returns a TCP address that forwards to `to`. Nothing listens on its UDP port.
 async fn tcp_forwarder(to: SocketAddr) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let address = listener.local_addr().expect("an address");
@@ -54,13 +54,18 @@ async fn tcp_forwarder(to: SocketAddr) -> SocketAddr {
     address
 }
 
-async fn join(issuer: NodeId, at: SocketAddr, known: &[u8], request: &[u8]) -> Result<Joined, JoinError> {
-    traversal::join(&secret(9), issuer, &[at], Hash::of(known), |_| Ok(()), request.to_vec()).await
+async fn join(
+    issuer: NodeId,
+    address: SocketAddr,
+    token: &[u8],
+    request: &[u8],
+) -> Result<Joined, JoinError> {
+    traversal::join(&secret(9), issuer, &[address], Hash::of(token), |_| Ok(()), request.to_vec()).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn one_stream_lasts_through_two_relays_and_a_direct_path() {
-    let ([mut a, mut b, mut c, mut d], set_cuts) = four(&[(1, 4), (1, 3)]).await;
+async fn a_stream_survives_switches_between_two_relays_and_a_direct_path() {
+    let ([mut a, mut b, mut c, mut d], set_cuts) = start_four_nodes(&[(1, 4), (1, 3)]).await;
     link(&mut a, &mut b).await;
     link(&mut d, &mut b).await;
     link(&mut d, &mut c).await;
@@ -69,8 +74,9 @@ async fn one_stream_lasts_through_two_relays_and_a_direct_path() {
     link(&mut a, &mut c).await;
     let (mut send, _recv) = a.net.open(d.id, StreamKind::Sync).await.expect("a stream");
     send.write_all(b"!").await.expect("written");
-    let mut recv =
-        d.wait("stream", |e| if let NetEvent::Stream { recv, .. } = e { Some(recv) } else { None }).await;
+    let mut recv = d
+        .wait_for_event("stream", |e| if let NetEvent::Stream { recv, .. } = e { Some(recv) } else { None })
+        .await;
     recv.read_exact(&mut [0]).await.expect("read");
 
     let payload: Vec<u8> = (0..1_000_000_u32).map(|n| (n % 251) as u8).collect();
@@ -86,14 +92,14 @@ async fn one_stream_lasts_through_two_relays_and_a_direct_path() {
         let transfer = async { tokio::try_join!(send.write_all(&payload), recv.read_exact(&mut received)) };
         tokio::time::timeout(DEADLINE, transfer).await.expect("in time").expect("the same stream");
         assert!(received == payload);
-        until("the path is the best one", || path(&a, d.id) == Some(expected)).await;
+        wait_until("the best path is in use", || path(&a, d.id) == Some(expected)).await;
     }
     assert!(b.net.paths().relayed_bytes > 2_000_000);
-    assert_eq!(a.net.address(d.id), None, "a stand-in address never leaves the crate");
+    assert_eq!(a.net.address(d.id), None, "a placeholder address is never exposed outside the crate");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_link_starts_over_tcp_where_udp_is_lost_and_moves_to_udp() {
+async fn a_link_starts_over_tcp_when_udp_is_blocked_and_later_moves_to_udp() {
     let (mut a, mut b) = (start(1).await, start(2).await);
     a.net.dial(PeerAddress { node: b.id, addresses: vec![tcp_forwarder(b.address).await] });
     a.wait_up(b.id).await;
@@ -102,7 +108,9 @@ async fn a_link_starts_over_tcp_where_udp_is_lost_and_moves_to_udp() {
 
     // libp2p has no connection, so the link carries the gossip.
     let mut gossip =
-        Box::pin(b.wait("gossip", |e| if let NetEvent::Gossip { bytes } = e { Some(bytes) } else { None }));
+        Box::pin(b.wait_for_event("gossip", |e| {
+            if let NetEvent::Gossip { bytes } = e { Some(bytes) } else { None }
+        }));
     let publish = async {
         loop {
             a.net.publish("a record".into());
@@ -113,10 +121,10 @@ async fn a_link_starts_over_tcp_where_udp_is_lost_and_moves_to_udp() {
     drop(gossip);
 
     a.net.set_peer_addresses(b.id, &[b.address]);
-    until("a uses UDP", || path(&a, b.id) == Some(PathKind::Direct(b.address))).await;
-    until("b uses UDP", || path(&b, a.id) == Some(PathKind::Direct(a.address))).await;
+    wait_until("a uses UDP", || path(&a, b.id) == Some(PathKind::Direct(b.address))).await;
+    wait_until("b uses UDP", || path(&b, a.id) == Some(PathKind::Direct(a.address))).await;
     assert!(a.net.send_datagram(b.id, "over UDP".into()));
-    b.wait("datagram", |e| matches!(e, NetEvent::Datagram { .. }).then_some(())).await;
+    b.wait_for_event("datagram", |e| matches!(e, NetEvent::Datagram { .. }).then_some(())).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -145,23 +153,24 @@ async fn the_acceptor_follows_a_peer_whose_nat_rebinds() {
     // One-way traffic that QUIC's own migration keeps acknowledged.
     let moved =
         || a.net.send_datagram(b.id, "hello".into()) && path(&b, a.id) == Some(PathKind::Direct(rebound));
-    until("b uses the new port", moved).await;
+    wait_until("b uses the new port", moved).await;
     assert!(b.net.send_datagram(a.id, "back".into()));
-    a.wait("datagram", |e| matches!(e, NetEvent::Datagram { .. }).then_some(())).await;
+    a.wait_for_event("datagram", |e| matches!(e, NetEvent::Datagram { .. }).then_some(())).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_tunnel_is_pinned_to_the_expected_key() {
     let other = start(2).await;
-    let at = [tcp_forwarder(other.address).await];
-    let join = async |node| orbweave_net::join(&secret(9), node, &at, |_| Ok(()), b"token".to_vec()).await;
+    let addresses = [tcp_forwarder(other.address).await];
+    let join =
+        async |node| orbweave_net::join(&secret(9), node, &addresses, |_| Ok(()), b"token".to_vec()).await;
     assert!(join(other.id).await.is_ok());
     let error = join(secret(3).node_id()).await.expect_err("another key").to_string();
     assert!(error.contains("invalid peer certificate"), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_introduces_only_joiners_whose_ticket_the_issuer_knows() {
+async fn a_member_introduces_only_joining_nodes_whose_ticket_the_issuer_recognises() {
     let (mut issuer, mut member) = (start(1).await, start(2).await);
     let other_node = |result: Result<Joined, JoinError>| match result {
         Err(JoinError::Unreachable(mut attempts)) => attempts.remove(0).udp,
@@ -175,10 +184,10 @@ async fn a_member_introduces_only_joiners_whose_ticket_the_issuer_knows() {
     let published = [(member.id, vec![public])].into();
     assert_eq!(issuer.net.ticket_addresses(&published), [issuer.address, public, member.address]);
 
-    for at in [member.address, tcp_forwarder(member.address).await] {
-        let joined = join(issuer.id, at, b"token", b"token").await.expect("a certificate");
+    for address in [member.address, tcp_forwarder(member.address).await] {
+        let joined = join(issuer.id, address, b"token", b"token").await.expect("a certificate");
         assert_eq!(joined.response, secret(9).node_id().as_bytes(), "the issuer saw the joiner's own key");
-        assert_eq!(joined.relay, Some(PeerAddress { node: member.id, addresses: vec![at] }));
+        assert_eq!(joined.relay, Some(PeerAddress { node: member.id, addresses: vec![address] }));
     }
     let used_up = join(issuer.id, member.address, b"token", b"old token").await.expect_err("refused");
     assert_eq!(used_up.to_string(), "refused: by the peer: this token was used up");

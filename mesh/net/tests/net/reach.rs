@@ -1,12 +1,12 @@
-//! What is told of a network that lets one transport pass and the other not.
+//! Tests of reachability probes on a network that allows one transport and blocks the other.
 
-use crate::common::{link, start, until};
+use crate::common::{link, start, wait_until};
 use orbweave_net::{PeerAddress, Reach, reach};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 
-/// A port that greets as libp2p does, and has nobody on UDP.
-async fn tcp_alone() -> std::net::SocketAddr {
+/// Returns an address that responds like libp2p over TCP, and has no UDP listener.
+async fn tcp_only_address() -> std::net::SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let address = listener.local_addr().expect("an address");
     tokio::spawn(async move {
@@ -21,23 +21,23 @@ async fn tcp_alone() -> std::net::SocketAddr {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_answers_on_both_transports_and_a_strangers_question_links_nobody() {
+async fn a_node_responds_to_probes_on_both_transports_without_creating_a_link() {
     let node = start(1).await;
     assert_eq!(reach(node.address).await, Reach { udp: true, tcp: true });
     assert!(node.net.peers().is_empty());
-    assert_eq!(reach(tcp_alone().await).await, Reach { udp: false, tcp: true });
+    assert_eq!(reach(tcp_only_address().await).await, Reach { udp: false, tcp: true });
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_peer_that_answers_over_tcp_alone_is_named_until_there_is_a_link() {
+async fn a_tcp_only_peer_is_reported_until_it_is_linked() {
     let (mut a, mut b) = (start(1).await, start(2).await);
-    let blocked = PeerAddress { node: b.id, addresses: vec![tcp_alone().await] };
+    let blocked = PeerAddress { node: b.id, addresses: vec![tcp_only_address().await] };
     a.net.dial(blocked.clone());
-    until("the peer is named", || a.net.tcp_only() == [blocked.clone()]).await;
+    wait_until("the peer is reported as TCP-only", || a.net.tcp_only() == [blocked.clone()]).await;
     link(&mut a, &mut b).await;
     assert!(a.net.tcp_only().is_empty());
     assert_eq!(a.net.address(b.id), Some(b.address));
-    // Nobody is there.
+    // Nothing listens on this port.
     let free = TcpListener::bind("127.0.0.1:0").await.and_then(|port| port.local_addr()).expect("a port");
     assert_eq!(reach(free).await, Reach::default());
 }

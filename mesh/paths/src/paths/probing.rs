@@ -1,13 +1,14 @@
-//! When to probe, and which paths.
+//! Decides when to probe, and which paths.
 //!
-//! A round is a few volleys of probes. It starts when packets go unanswered, when the peer asks for
-//! it, and periodically while the link has no direct UDP path. A healthy direct link needs none.
+//! A probe round consists of a few bursts of probes. It starts when packets get no response, when the peer
+//! requests it, and periodically while the link has no direct UDP path. A healthy direct link needs no
+//! probes.
 
 use super::{Hop, Output, Paths};
 use crate::address::{ShortId, is_tunnel};
 use crate::frame::Kind;
 use crate::message::{Message, Ping};
-use crate::peer::{Health, Link, Path, Peer, Probe, Retry, Round};
+use crate::peer::{Health, Link, Path, Peer, Probe, ProbeRound, RetryState};
 use orbweave_model::limit::MEMBERS_MAX;
 use orbweave_model::{Backoff, Mono};
 use rand::RngExt;
@@ -15,88 +16,90 @@ use rand::seq::SliceRandom;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// Relays tried in each volley while no path responds.
-const RELAYS_BY_VOLLEY: [usize; 4] = [3, 3, 6, 12];
+/// Number of relays tried in each burst of a round while no path responds.
+const RELAYS_BY_BURST: [usize; 4] = [3, 3, 6, 12];
 const LIKELY_RELAYS: usize = 2;
-/// The first rounds after a change send every volley. Later ones send one, unless the path in use fails.
+/// Number of rounds after a path change that send every burst. Later rounds send one burst, unless the path
+/// in use fails.
 const EAGER_ROUNDS: u32 = 2;
-const VOLLEY_INTERVAL_MIN: Duration = Duration::from_millis(200);
-const VOLLEY_INTERVAL_MAX: Duration = Duration::from_secs(2);
-/// Rounds that a peer can trigger are at least this far apart.
+const BURST_INTERVAL_MIN: Duration = Duration::from_millis(200);
+const BURST_INTERVAL_MAX: Duration = Duration::from_secs(2);
+/// Minimum time between two probe rounds that a peer can trigger.
 const ROUND_SPACING: Duration = Duration::from_secs(1);
-/// The pause between later rounds. It grows with the number of peers that either end keeps probing,
-/// which bounds a node's probe traffic.
+/// Minimum pause between periodic probe rounds. The pause grows with the number of peers that either end is
+/// probing, which limits a node's probe traffic.
 const ROUND_PAUSE_MIN: Duration = Duration::from_secs(4);
 const ROUND_PAUSE_PER_PEER: Duration = Duration::from_millis(500);
-/// The pause while a peer is only heard. The node trusts each response for five seconds.
-const HEARD_PAUSE: Duration = Duration::from_millis(1_500);
-pub(crate) const HEARD_FOR: Duration = Duration::from_secs(5);
+/// Pause between rounds while a peer responds only on a path that carries no data. The node treats each
+/// response as valid for five seconds.
+const PROBE_ONLY_ROUND_PAUSE: Duration = Duration::from_millis(1_500);
+pub(crate) const PROBE_ONLY_RESPONSE_TTL: Duration = Duration::from_secs(5);
 const PROBE_TTL: Duration = Duration::from_secs(6);
 const PROBES_MAX: usize = 192;
-const REDIAL: Backoff = Backoff { first: Duration::from_secs(2), longest: Duration::from_secs(30) };
-const TUNNEL: Backoff = Backoff { first: Duration::from_secs(1), longest: Duration::from_secs(300) };
+const REDIAL: Backoff = Backoff { initial: Duration::from_secs(2), max: Duration::from_secs(30) };
+const TUNNEL: Backoff = Backoff { initial: Duration::from_secs(1), max: Duration::from_secs(300) };
 
 impl Paths {
-    /// Does what is due.
+    /// Runs all timers that are due at `now`.
     pub fn handle_timeout(&mut self, now: Mono) {
         while let Some(&(at, id)) = self.timers.first()
             && at <= now
         {
             self.timers.pop_first();
             let Some(peer) = self.peers.get_mut(&id) else { continue };
-            peer.wake = None;
+            peer.wake_at = None;
             if peer.next_timeout().is_some_and(|due| due <= now) {
                 let is_silent =
-                    peer.link.as_ref().and_then(|link| link.silent_at).is_some_and(|at| at <= now);
+                    peer.link.as_ref().and_then(|link| link.silence_deadline).is_some_and(|at| at <= now);
                 match &peer.round {
                     Some(_) => self.continue_round(now, id),
-                    None if is_silent => self.suspect(now, id),
+                    None if is_silent => self.mark_suspect(now, id),
                     None => self.start_round(now, id, false),
                 }
             }
-            self.schedule(id);
+            self.update_timer(id);
         }
     }
 
-    /// The path in use may have failed.
-    pub(crate) fn suspect(&mut self, now: Mono, id: ShortId) {
+    /// Marks the peer's current path as possibly failed, and starts a probe round.
+    pub(crate) fn mark_suspect(&mut self, now: Mono, id: ShortId) {
         let Some(Peer { link: Some(link), round, rounds, .. }) = self.peers.get_mut(&id) else { return };
-        link.clear_silence();
+        link.reset_silence_timer();
         if link.health == Health::Working {
             (link.health, *rounds, *round) = (Health::Suspect, 0, None);
             self.start_round(now, id, false);
         }
     }
 
-    /// A relay is no neighbour any more.
-    pub(crate) fn reroute_users_of(&mut self, now: Mono, relay: ShortId) {
+    /// Marks every path through `relay` as suspect, because the relay has stopped being a neighbour.
+    pub(crate) fn reroute_peers_using(&mut self, now: Mono, relay: ShortId) {
         let uses = |peer: &Peer| peer.link.as_ref().is_some_and(|link| link.path == Path::Relay(relay));
         let users: Vec<_> = self.peers.iter().filter(|(_, peer)| uses(peer)).map(|(id, _)| *id).collect();
-        users.into_iter().for_each(|id| self.suspect(now, id));
+        users.into_iter().for_each(|id| self.mark_suspect(now, id));
     }
 
-    /// A new or recovered neighbour may reach the peers that have no path.
-    pub(crate) fn offer_relay(&mut self, now: Mono, relay: ShortId) {
+    /// Schedules probes through a new or recovered neighbour to the peers that have no path.
+    pub(crate) fn try_new_relay(&mut self, now: Mono, relay: ShortId) {
         let is_cut_off = |peer: &Peer| peer.link.as_ref().is_none_or(|link| link.health == Health::Lost);
         let cut_off: Vec<_> = self.peers.iter().filter(|(_, p)| is_cut_off(p)).map(|(id, _)| *id).collect();
         for id in cut_off {
             if let Some(peer) = self.peers.get_mut(&id) {
-                peer.hint = Some(relay);
+                peer.relay_hint = Some(relay);
             }
             self.probe_soon(now, id);
         }
     }
 
-    /// Schedules a round as early as the spacing allows.
+    /// Schedules a probe round as early as [`ROUND_SPACING`] allows.
     pub(crate) fn probe_soon(&mut self, now: Mono, id: ShortId) {
         let Some(peer) = self.peers.get_mut(&id) else { return };
         let at = peer.last_round.map_or(now, |last| now.max(last + ROUND_SPACING));
         peer.next_round = Some(peer.next_round.map_or(at, |next| next.min(at)));
-        self.schedule(id);
+        self.update_timer(id);
     }
 
-    /// Starts a round for the peer's sake, unless one has just started.
-    pub(crate) fn react(&mut self, now: Mono, id: ShortId) {
+    /// Starts a probe round that a peer triggered, unless a round started recently.
+    pub(crate) fn start_reactive_round(&mut self, now: Mono, id: ShortId) {
         let Some(peer) = self.peers.get(&id).filter(|peer| peer.link.is_some()) else { return };
         if peer.last_round.is_none_or(|last| now.since(last) >= ROUND_SPACING) {
             self.start_round(now, id, true);
@@ -106,16 +109,16 @@ impl Paths {
     pub(crate) fn start_round(&mut self, now: Mono, id: ShortId, is_reactive: bool) {
         let Some(peer) = self.peers.get_mut(&id).filter(|peer| peer.round.is_none()) else { return };
         (peer.last_round, peer.next_round) = (Some(now), None);
-        peer.round = Some(Round {
-            volleys: 0,
-            next_volley: now,
+        peer.round = Some(ProbeRound {
+            bursts_sent: 0,
+            next_burst: now,
             is_reactive,
             is_confirmed: false,
-            is_heard: false,
+            has_probe_only_response: false,
             has_traffic: false,
         });
-        self.send_volley(now, id);
-        self.schedule(id);
+        self.send_burst(now, id);
+        self.update_timer(id);
     }
 
     fn continue_round(&mut self, now: Mono, id: ShortId) {
@@ -123,7 +126,8 @@ impl Paths {
         let Some(round) = &peer.round else { return };
         let is_eager = peer.rounds < EAGER_ROUNDS;
         let wants_more = match &mut peer.link {
-            // A released node does not respond to probes: only its traffic counts.
+            // A node of an older release does not respond to probes, so only its traffic shows that the path
+            // works.
             Some(link) if !link.has_session() => link.health == Health::Suspect,
             Some(link) if round.is_confirmed => is_eager && !link.path.is_udp(),
             Some(link) if link.health != Health::Lost => {
@@ -131,51 +135,54 @@ impl Paths {
                 true
             }
             _ => {
-                let was_heard = peer.refused.is_some_and(|(_, at)| now.since(at) < HEARD_FOR);
-                !round.is_confirmed && (peer.rounds == 0 || (was_heard && !round.is_heard))
+                let responded_recently =
+                    peer.probe_only_response.is_some_and(|(_, at)| now.since(at) < PROBE_ONLY_RESPONSE_TTL);
+                !round.is_confirmed
+                    && (peer.rounds == 0 || (responded_recently && !round.has_probe_only_response))
             }
         };
-        if wants_more && usize::from(round.volleys) < RELAYS_BY_VOLLEY.len() {
-            self.send_volley(now, id);
+        if wants_more && usize::from(round.bursts_sent) < RELAYS_BY_BURST.len() {
+            self.send_burst(now, id);
         } else {
             self.finish_round(now, id);
         }
     }
 
-    fn send_volley(&mut self, now: Mono, id: ShortId) {
+    fn send_burst(&mut self, now: Mono, id: ShortId) {
         let Some(peer) = self.peers.get_mut(&id) else { return };
         let Some(round) = &mut peer.round else { return };
-        let rtt = peer.link.as_ref().map_or(VOLLEY_INTERVAL_MIN, |link| link.rtt);
-        let (volley, is_confirmed, wants_probes) = (round.volleys, round.is_confirmed, !round.is_reactive);
-        round.volleys += 1;
-        round.next_volley = now + rtt.saturating_add(rtt / 2).clamp(VOLLEY_INTERVAL_MIN, VOLLEY_INTERVAL_MAX);
-        let (mut paths, mut searches, mut current) = (Vec::new(), !is_confirmed, None);
+        let rtt = peer.link.as_ref().map_or(BURST_INTERVAL_MIN, |link| link.rtt);
+        let (burst, is_confirmed, wants_probes) = (round.bursts_sent, round.is_confirmed, !round.is_reactive);
+        round.bursts_sent += 1;
+        round.next_burst = now + rtt.saturating_add(rtt / 2).clamp(BURST_INTERVAL_MIN, BURST_INTERVAL_MAX);
+        let (mut paths, mut should_search, mut current) = (Vec::new(), !is_confirmed, None);
         if let Some(link) = &peer.link {
             if !link.has_session() {
                 return;
             }
-            let is_first_check = volley == 0 && link.health == Health::Working && link.path.is_udp();
+            let is_first_check = burst == 0 && link.health == Health::Working && link.path.is_udp();
             if !is_first_check {
                 paths.extend(peer.addresses().into_iter().chain(peer.tunnel).map(Path::Direct));
             }
             paths.retain(|path| *path != link.path);
             paths.insert(0, link.path);
-            // A direct path gets one volley's head start.
+            // Probe a direct path alone for one burst before trying relays.
             let is_relay_suspect = link.health == Health::Suspect && matches!(link.path, Path::Relay(_));
-            searches &= volley > 0 || link.health == Health::Lost || is_relay_suspect;
-            searches |= link.hops > 1 && volley == 0;
+            should_search &= burst > 0 || link.health == Health::Lost || is_relay_suspect;
+            should_search |= link.hops > 1 && burst == 0;
             current = Some(link.path);
             let is_on_tunnel = matches!(link.path, Path::Direct(address) if is_tunnel(address));
-            if !is_confirmed && link.health == Health::Suspect && (volley >= 2 || is_on_tunnel) {
+            if !is_confirmed && link.health == Health::Suspect && (burst >= 2 || is_on_tunnel) {
                 // A tunnel that does not respond is replaced.
-                peer.tunnel.take_if(|_| volley >= 2 && is_on_tunnel);
-                Self::ask_for_tunnel(now, peer, &mut self.outputs);
+                peer.tunnel.take_if(|_| burst >= 2 && is_on_tunnel);
+                Self::request_tunnel(now, peer, &mut self.outputs);
             }
         }
-        if searches {
-            let count = RELAYS_BY_VOLLEY[usize::from(volley)];
-            for (index, relay) in self.relays_for(id, current, count).into_iter().enumerate() {
-                // The likeliest are always probed, so that no peer starves when many search at once.
+        if should_search {
+            let count = RELAYS_BY_BURST[usize::from(burst)];
+            for (index, relay) in self.select_relays(id, current, count).into_iter().enumerate() {
+                // Always probe the most likely relays, so that no peer starves when many searches run
+                // concurrently.
                 if index < LIKELY_RELAYS || self.search_budget.take(now, 1, 0) {
                     paths.push(Path::Relay(relay));
                 }
@@ -184,10 +191,10 @@ impl Paths {
         paths.into_iter().for_each(|path| self.send_ping(now, id, path, wants_probes));
     }
 
-    /// The peer's hint, one relay that serves another peer, then random neighbours. Those that do not
-    /// relay come last, and one of them always gets a probe.
-    fn relays_for(&mut self, id: ShortId, current: Option<Path>, count: usize) -> Vec<ShortId> {
-        let hint = self.peers.get(&id).and_then(|peer| peer.hint);
+    /// Returns the relays to probe for a peer: its relay hint, one relay that serves another peer, then
+    /// random neighbours. Neighbours that do not relay data come last, but one of them is always included.
+    fn select_relays(&mut self, id: ShortId, current: Option<Path>, count: usize) -> Vec<ShortId> {
+        let hint = self.peers.get(&id).and_then(|peer| peer.relay_hint);
         let links = || self.peers.iter().filter_map(|(id, peer)| Some((*id, peer.link.as_ref()?)));
         let in_use = links()
             .filter(|(_, link)| link.health == Health::Working)
@@ -208,14 +215,15 @@ impl Paths {
         let is_settled = |link: &Link| link.health == Health::Working && link.path.is_udp();
         let probed = self.peers.values().filter(|peer| !peer.link.as_ref().is_some_and(is_settled)).count();
         self.probed_peers = u16::try_from(probed).unwrap_or(u16::MAX);
-        let theirs = self.peers.get(&id).map_or(0, |peer| peer.probed_peers.min(MEMBERS_MAX as u16));
-        let pause = ROUND_PAUSE_MIN.max(ROUND_PAUSE_PER_PEER * self.probed_peers.max(theirs).into());
+        let probed_by_peer = self.peers.get(&id).map_or(0, |peer| peer.probed_peers.min(MEMBERS_MAX as u16));
+        let pause = ROUND_PAUSE_MIN.max(ROUND_PAUSE_PER_PEER * self.probed_peers.max(probed_by_peer).into());
         let jitter = pause / 8 * self.rng.random_range(0..=100) / 100;
         let Some(peer) = self.peers.get_mut(&id) else { return };
         let Some(round) = peer.round.take() else { return };
         peer.rounds = peer.rounds.saturating_add(1);
-        let pause = if peer.refused.is_some_and(|(_, at)| now.since(at) < HEARD_FOR) {
-            HEARD_PAUSE
+        let pause = if peer.probe_only_response.is_some_and(|(_, at)| now.since(at) < PROBE_ONLY_RESPONSE_TTL)
+        {
+            PROBE_ONLY_ROUND_PAUSE
         } else if peer.rounds <= EAGER_ROUNDS {
             ROUND_SPACING * peer.rounds
         } else {
@@ -225,28 +233,28 @@ impl Paths {
         let next = requested.map_or(now + pause, |soon| soon.min(now + pause));
         peer.next_round = Some(next);
         let Some(link) = &mut peer.link else {
-            if now >= peer.sought_until.max(peer.rejoin_until) {
+            if now >= peer.search_until.max(peer.rejoin_until) {
                 self.remove(id);
             }
-            return self.rejoin(now, id);
+            return self.redial_lost_neighbour(now, id);
         };
-        link.clear_silence();
+        link.reset_silence_timer();
         let works = if link.has_session() { round.is_confirmed } else { link.health == Health::Working };
         if works && (link.path.is_udp() || !link.has_session()) {
             peer.next_round = requested;
         } else if works {
             if matches!(link.path, Path::Relay(_)) {
                 peer.tunnel = None;
-                Self::ask_for_tunnel(now, peer, &mut self.outputs);
+                Self::request_tunnel(now, peer, &mut self.outputs);
             }
         } else if link.health != Health::Lost {
             (link.health, peer.probed_peers) = (Health::Lost, 0);
-            peer.redial = Retry::not_before(now + ROUND_SPACING);
-            self.reroute_users_of(now, id);
+            peer.redial = RetryState::not_before(now + ROUND_SPACING);
+            self.reroute_peers_using(now, id);
         } else {
             if link.has_session() {
                 peer.tunnel = None;
-                Self::ask_for_tunnel(now, peer, &mut self.outputs);
+                Self::request_tunnel(now, peer, &mut self.outputs);
             }
             if !round.has_traffic {
                 self.redial(now, id);
@@ -254,22 +262,23 @@ impl Paths {
         }
     }
 
-    /// Asks for a dial, with backoff. Only a handshake reaches a peer that has lost the session.
+    /// Requests a dial, with backoff. A peer that has lost the session can only be reached by a new
+    /// handshake.
     pub(crate) fn redial(&mut self, now: Mono, id: ShortId) {
         let Some(peer) = self.peers.get_mut(&id) else { return };
-        if peer.redial.attempt(now, REDIAL) {
+        if peer.redial.try_attempt(now, REDIAL) {
             self.outputs.push_back(Output::Dial(peer.id));
         }
     }
 
-    fn ask_for_tunnel(now: Mono, peer: &mut Peer, outputs: &mut std::collections::VecDeque<Output>) {
-        if peer.tunnel.is_none() && peer.tunnel_retry.attempt(now, TUNNEL) {
+    fn request_tunnel(now: Mono, peer: &mut Peer, outputs: &mut std::collections::VecDeque<Output>) {
+        if peer.tunnel.is_none() && peer.tunnel_retry.try_attempt(now, TUNNEL) {
             outputs.push_back(Output::OpenTunnel(peer.id));
         }
     }
 
     pub(crate) fn send_ping(&mut self, now: Mono, id: ShortId, path: Path, wants_probes: bool) {
-        let Some(hop) = self.hop(Kind::Control, id, path) else { return };
+        let Some(hop) = self.first_hop(Kind::Control, id, path) else { return };
         let nonce = self.rng.random();
         let Some(peer) = self.peers.get_mut(&id) else { return };
         peer.probes.retain(|probe| now.since(probe.sent) < PROBE_TTL);
@@ -277,10 +286,13 @@ impl Paths {
             peer.probes.remove(0);
         }
         peer.probes.push(Probe { nonce, path, sent: now });
-        self.send(&hop, &Message { ping: Some(Ping { nonce, wants_probes }), ..Message::default() }.encode());
+        self.send_frame(
+            &hop,
+            &Message { ping: Some(Ping { nonce, wants_probes }), ..Message::default() }.encode(),
+        );
     }
 
-    pub(crate) fn send(&mut self, hop: &Hop, payload: &[u8]) {
+    pub(crate) fn send_frame(&mut self, hop: &Hop, payload: &[u8]) {
         let mut frame = Vec::new();
         self.seal(hop, payload, &mut frame);
         if !frame.is_empty() {

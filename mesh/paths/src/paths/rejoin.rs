@@ -1,51 +1,52 @@
-//! Redials a lost neighbour for a node that cannot be dialled.
+//! Redials a lost neighbour when this node cannot accept dials.
 //!
-//! The node dials peers that have left only once a minute, since a peer that restarts dials everyone.
-//! That dial does not pass a NAT or a firewall, so the node behind it must keep trying by itself.
+//! A node normally dials departed peers only once a minute, because a peer that restarts dials all others.
+//! That dial cannot pass a NAT or a firewall, so a node behind one must keep redialling.
 
 use super::{Output, Paths};
-use crate::address::{ShortId, is_stand_in, is_tunnel, is_unicast};
+use crate::address::{ShortId, is_placeholder, is_tunnel, is_unicast};
 use crate::peer::{Link, Path, Peer};
 use orbweave_model::{Backoff, Mono, NodeId};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// Neighbours that are redialled at the same time, and for how long.
+/// Maximum number of lost neighbours that are redialled concurrently.
 const REJOINS_MAX: usize = 8;
-const REJOIN_FOR: Duration = Duration::from_secs(15 * 60);
-const REJOIN: Backoff = Backoff { first: Duration::from_millis(500), longest: Duration::from_secs(15) };
+const REJOIN_DURATION: Duration = Duration::from_secs(15 * 60);
+const REJOIN: Backoff = Backoff { initial: Duration::from_millis(500), max: Duration::from_secs(15) };
 
 impl Paths {
-    /// The peer closed the link, restarted or timed out, and is still a member. Like
-    /// [`Paths::handle_link_down`], but dials it again if this node may be unreachable for it.
-    /// `local` holds the addresses of this node's interfaces.
+    /// Handles the loss of the link to a peer that closed it, restarted or timed out, but is still a member.
+    /// Like [`Paths::handle_link_down`], but redials the peer if it may be unable to reach this node. `local`
+    /// holds the addresses of this node's interfaces.
     pub fn handle_link_lost(&mut self, now: Mono, peer: NodeId, local: &[SocketAddr]) {
         let rejoining = self.peers.values().filter(|other| other.link.is_none() && now < other.rejoin_until);
-        let has_room = rejoining.count() < REJOINS_MAX;
+        let has_capacity = rejoining.count() < REJOINS_MAX;
         let entry = self.peer(peer).filter(|entry| {
-            has_room && entry.link.as_ref().is_some_and(|link| self.may_be_unreachable_on(link, local))
+            has_capacity && entry.link.as_ref().is_some_and(|link| self.may_be_unreachable_on(link, local))
         });
         let addresses = entry.map(Peer::addresses);
         self.handle_link_down(now, peer);
         let Some(published) = addresses else { return };
-        let (id, until) = (ShortId::from(peer), now + REJOIN_FOR);
-        let next_round = Some(now + REJOIN.first);
+        let (id, until) = (ShortId::from(peer), now + REJOIN_DURATION);
+        let next_round = Some(now + REJOIN.initial);
         let entry = Peer { published, rejoin_until: until, next_round, ..Peer::new(peer) };
         self.peers.insert(id, entry);
-        self.schedule(id);
+        self.update_timer(id);
     }
 
-    /// A tunnel reached the peer at this address, which it may not publish.
-    pub fn handle_reached_at(&mut self, peer: NodeId, address: SocketAddr) {
+    /// Records an address at which a tunnel reached the peer. The peer might not publish that address.
+    pub fn record_tunnel_endpoint(&mut self, peer: NodeId, address: SocketAddr) {
         if let Some(entry) = self.peers.get_mut(&peer.into()).filter(|_| is_unicast(address)) {
-            entry.learn(address);
+            entry.add_address(address);
         }
     }
 
-    /// Called after each round for a peer without a link.
-    pub(crate) fn rejoin(&mut self, now: Mono, id: ShortId) {
+    /// Redials a lost neighbour if an attempt is due. Called after each probe round for a peer without a
+    /// link.
+    pub(crate) fn redial_lost_neighbour(&mut self, now: Mono, id: ShortId) {
         let Some(peer) = self.peers.get_mut(&id).filter(|peer| now < peer.rejoin_until) else { return };
-        if peer.redial.attempt(now, REJOIN) {
+        if peer.redial.try_attempt(now, REJOIN) {
             self.outputs.push_back(Output::Dial(peer.id));
         }
     }
@@ -56,6 +57,6 @@ impl Paths {
             link.observed.is_some_and(|seen| !local.contains(&seen) && !seen.ip().is_loopback());
         let mut links = self.peers.values().filter_map(|peer| peer.link.as_ref());
         link.has_session()
-            && (is_tunnel(address) || is_translated || links.any(|other| is_stand_in(other.home)))
+            && (is_tunnel(address) || is_translated || links.any(|other| is_placeholder(other.home)))
     }
 }

@@ -2,7 +2,7 @@
 
 use super::{Hop, Paths};
 use crate::address::ShortId;
-use crate::bucket::Bucket;
+use crate::bucket::TokenBucket;
 use crate::frame::{HOPS_MAX, Header, Kind};
 use crate::message::Message;
 use crate::peer::{Health, Link, Path};
@@ -13,32 +13,33 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// Source addresses remembered for one neighbour.
+/// Maximum number of source addresses remembered for one neighbour.
 const SOURCES_MAX: usize = 4;
 const ROUTES_MAX: usize = 4 * MEMBERS_MAX;
-/// Three of QUIC's keep-alive intervals.
+/// Lifetime of a learned route: three of QUIC's keep-alive intervals.
 const ROUTE_TTL: Duration = Duration::from_secs(45);
-const ROUTE_RECENT: Duration = Duration::from_secs(3);
+const RECENT_ROUTE_AGE_MAX: Duration = Duration::from_secs(3);
 /// Packets up to this size (heartbeats, acknowledgements, small calls) may use the reserve of a data budget.
 const SMALL_PACKET_BYTES: usize = 400;
 const RESERVE_BYTES: usize = 16 * 1024;
 const BURST_BYTES_MIN: u64 = 64 * 1024;
-/// Probes and responses accepted from one neighbour.
+/// Rate limit for probes and probe responses accepted from one neighbour.
 const CONTROL_BYTES_PER_S: u64 = 128 * 1024;
-/// A probe for an unknown node goes to this many neighbours in other zones, during its first hops.
+/// Number of neighbours in other zones to which a probe for an unknown node is forwarded during its first
+/// hops.
 const FAN_OUT: usize = 4;
 const FAN_OUT_HOPS: u8 = 2;
 
-/// What to do with a frame.
+/// The action that the driver must take for a received frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Received<'a> {
-    /// Nothing: it failed authentication.
+    /// No action: the frame failed authentication.
     Rejected,
-    /// Nothing more: it was a probe, or it was dropped.
+    /// No action: the frame was a probe, or it was dropped.
     Consumed,
     /// Pass the packet to QUIC as if it came from this address.
     Deliver {
-        /// The home address of its connection.
+        /// The home address of the packet's connection, which is the remote address of its handshake.
         from: SocketAddr,
         /// The QUIC packet.
         packet: &'a [u8],
@@ -52,21 +53,23 @@ pub enum Received<'a> {
     },
 }
 
-/// The neighbour from which a node's frames last came. Serves nodes without a working link.
+/// A route to a node through the neighbour that last delivered its frames. Used for nodes without a working
+/// link.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct LearnedRoute {
     pub via: ShortId,
-    pub is_refused: bool,
-    /// Whether a signed response to a probe came this way.
+    pub is_probe_only: bool,
+    /// Whether a signed probe response arrived on this route.
     is_proven: bool,
-    at: Mono,
-    /// The neighbour of the very last frame, refused or not, and its time.
-    latest: (ShortId, Mono),
+    updated_at: Mono,
+    /// The neighbour that delivered the most recent frame, even on a probe-only route, and the time of
+    /// delivery.
+    last_frame: (ShortId, Mono),
 }
 
 impl LearnedRoute {
     pub fn is_recent(&self, now: Mono) -> bool {
-        now.since(self.at) < ROUTE_RECENT
+        now.since(self.updated_at) < RECENT_ROUTE_AGE_MAX
     }
 }
 
@@ -75,31 +78,36 @@ pub(crate) struct Routes(BTreeMap<ShortId, LearnedRoute>);
 
 impl Routes {
     pub fn get(&self, now: Mono, node: ShortId) -> Option<LearnedRoute> {
-        self.0.get(&node).copied().filter(|route| now.since(route.at) < ROUTE_TTL)
+        self.0.get(&node).copied().filter(|route| now.since(route.updated_at) < ROUTE_TTL)
     }
 
-    /// Any member can claim to forward a node's frames, so a recent route yields only to one as good.
-    pub fn learn(&mut self, now: Mono, node: ShortId, via: ShortId, is_refused: bool, is_proven: bool) {
+    /// Records a route to `node`. Any member can claim to forward a node's frames, so a recent route is only
+    /// replaced by one that is at least as good.
+    pub fn learn(&mut self, now: Mono, node: ShortId, via: ShortId, is_probe_only: bool, is_proven: bool) {
         if let Some(route) = self.0.get_mut(&node) {
-            if route.is_recent(now) && (!is_refused, is_proven) < (!route.is_refused, route.is_proven) {
-                route.latest = (via, now);
+            if route.is_recent(now) && (!is_probe_only, is_proven) < (!route.is_probe_only, route.is_proven) {
+                route.last_frame = (via, now);
                 return;
             }
         } else if self.0.len() >= ROUTES_MAX {
-            // Routes in use return with the next frame. Proven ones are of peers, which are fewer.
+            // Routes in use are restored by the next frame. Proven routes lead to peers, of which there are
+            // fewer than the limit.
             self.0.retain(|_, route| route.is_proven && route.is_recent(now));
         }
-        self.0.insert(node, LearnedRoute { via, is_refused, is_proven, at: now, latest: (via, now) });
+        self.0.insert(
+            node,
+            LearnedRoute { via, is_probe_only, is_proven, updated_at: now, last_frame: (via, now) },
+        );
     }
 }
 
-pub(crate) fn data_budget(bytes_per_s: Option<u64>) -> Bucket {
+pub(crate) fn data_budget(bytes_per_s: Option<u64>) -> TokenBucket {
     let rate = bytes_per_s.unwrap_or(0);
-    Bucket::new(rate, (rate / 8).max(BURST_BYTES_MIN))
+    TokenBucket::new(rate, (rate / 8).max(BURST_BYTES_MIN))
 }
 
-pub(crate) fn control_budget() -> Bucket {
-    Bucket::new(CONTROL_BYTES_PER_S, CONTROL_BYTES_PER_S)
+pub(crate) fn control_budget() -> TokenBucket {
+    TokenBucket::new(CONTROL_BYTES_PER_S, CONTROL_BYTES_PER_S)
 }
 
 impl Paths {
@@ -114,18 +122,18 @@ impl Paths {
             return Received::Rejected;
         }
         let is_control = header.kind == Kind::Control;
-        if (is_control && !link.control_budget.take(now, frame.len(), 0)) || header.source == self.me {
+        if (is_control && !link.control_budget.take(now, frame.len(), 0)) || header.source == self.short_id {
             return Received::Consumed;
         }
         if self.add_source(sender, from) {
             self.handle_new_source(now, sender, from);
         }
         if header.hops > 0 {
-            self.routes.learn(now, header.source, sender, header.is_refused, false);
+            self.routes.learn(now, header.source, sender, header.is_probe_only, false);
         }
         if is_control {
             match Message::decode(payload) {
-                Some(message) if header.destination == self.me => {
+                Some(message) if header.destination == self.short_id => {
                     self.handle_message(now, (sender, from), &header, message);
                 }
                 Some(message) => self.forward_control(now, sender, header, payload, message.ping.is_some()),
@@ -134,7 +142,7 @@ impl Paths {
             return Received::Consumed;
         }
         self.count_received(now, sender);
-        if header.destination == self.me {
+        if header.destination == self.short_id {
             return self.deliver(now, &header, payload);
         }
         match self.forward_data(now, sender, header, frame.len()) {
@@ -146,7 +154,7 @@ impl Paths {
     fn deliver<'a>(&mut self, now: Mono, header: &Header, packet: &'a [u8]) -> Received<'a> {
         let home = self.link(header.source).map(|link| link.home);
         let from = if header.kind == Kind::Virtual { Some(header.source.address()) } else { home };
-        // A relayed frame says nothing about a direct path, and its source is only a claim.
+        // A relayed frame does not show that a direct path works, and its source is not authenticated.
         let is_direct = |link: &Link| matches!(link.path, Path::Direct(_)) && link.health == Health::Working;
         if header.hops > 0 && from == home && !self.link(header.source).is_some_and(is_direct) {
             self.count_received(now, header.source);
@@ -156,7 +164,7 @@ impl Paths {
 
     fn forward_data(&mut self, now: Mono, sender: ShortId, header: Header, bytes: usize) -> Option<Hop> {
         self.config.relay_bytes_per_s?;
-        let hop = self.next_hop(now, sender, header).filter(|hop| !hop.header.is_refused)?;
+        let hop = self.next_hop(now, sender, header).filter(|hop| !hop.header.is_probe_only)?;
         let reserve = if bytes <= SMALL_PACKET_BYTES { 0 } else { RESERVE_BYTES };
         if !self.link_mut(sender)?.data_budget.take(now, bytes, reserve) {
             self.totals.relay_dropped_packets += 1;
@@ -167,17 +175,18 @@ impl Paths {
         Some(hop)
     }
 
-    /// A node that does not relay still forwards probes, and marks them: their responses tell
-    /// the prober that the peer is alive, so that its work is not duplicated.
+    /// Forwards a probe or a probe response. A node that does not relay data still forwards probes, and marks
+    /// them. The responses show the prober that the peer is alive, so that the peer's work is not duplicated.
     fn forward_control(&mut self, now: Mono, sender: ShortId, header: Header, payload: &[u8], is_ping: bool) {
-        let is_refused = header.is_refused || self.config.relay_bytes_per_s.is_none();
-        let header = Header { is_refused, ..header };
+        let is_probe_only = header.is_probe_only || self.config.relay_bytes_per_s.is_none();
+        let header = Header { is_probe_only, ..header };
         let next =
             self.reverse_hop(now, sender, header, is_ping).or_else(|| self.next_hop(now, sender, header));
         if let Some(hop) = &next {
-            self.send(hop, payload);
+            self.send_frame(hop, payload);
         }
-        // Otherwise this node would never notice that its own path to the destination is dead.
+        // Count the probe as sent. Otherwise this node would never detect that its own path to the
+        // destination has failed.
         if is_ping && next.is_some_and(|hop| hop.neighbour == header.destination) {
             self.count_sent(now, header.destination, 1);
         } else if header.hops == 0 && !is_ping {
@@ -185,7 +194,7 @@ impl Paths {
         }
         // If this node's own relayed path is idle, its failure would go unnoticed while the prober depends on it.
         if is_ping && self.link(header.destination).is_some_and(|link| matches!(link.path, Path::Relay(_))) {
-            self.react(now, header.destination);
+            self.start_reactive_round(now, header.destination);
         }
         // Gateways of two zones may have no neighbour in common.
         let is_known = self.peers.get(&header.destination).is_some_and(|peer| peer.link.is_some())
@@ -201,13 +210,16 @@ impl Paths {
         let mut remote: Vec<_> = remote.collect();
         remote.shuffle(&mut self.rng);
         for (neighbour, to) in remote.into_iter().take(FAN_OUT) {
-            self.send(&Hop { to, neighbour, header: Header { hops: header.hops + 1, ..header } }, payload);
+            self.send_frame(
+                &Hop { to, neighbour, header: Header { hops: header.hops + 1, ..header } },
+                payload,
+            );
         }
     }
 
-    /// The hop back to where the destination's last frame came from. This node's own path may still lead
-    /// through a relay that has just failed, so responses go back the way their probe came, and probes do
-    /// unless the own path works.
+    /// Returns the hop to the neighbour that delivered the destination's last frame. This node's own path may
+    /// still lead through a relay that has just failed, so responses retrace the route of their probe. Probes
+    /// use this hop only if this node's own path is not working.
     fn reverse_hop(&self, now: Mono, sender: ShortId, header: Header, is_ping: bool) -> Option<Hop> {
         let own = self.link(header.destination).filter(|link| link.health == Health::Working);
         if header.hops >= HOPS_MAX || own.is_some_and(|link| is_ping || matches!(link.path, Path::Direct(_)))
@@ -215,35 +227,38 @@ impl Paths {
             return None;
         }
         let route = self.routes.get(now, header.destination)?;
-        let (neighbour, at) = route.latest;
-        // A probe must not promise a route that data cannot take.
-        let is_refused = header.is_refused || (is_ping && (route.is_refused || route.via != neighbour));
-        let is_usable = now.since(at) < ROUTE_RECENT && neighbour != sender && neighbour != header.source;
-        let to = self.neighbour(neighbour).filter(|_| is_usable)?;
-        Some(Hop { to, neighbour, header: Header { hops: header.hops + 1, is_refused, ..header } })
+        let (neighbour, at) = route.last_frame;
+        // A probe must not advertise a route that data cannot take.
+        let is_probe_only =
+            header.is_probe_only || (is_ping && (route.is_probe_only || route.via != neighbour));
+        let is_usable =
+            now.since(at) < RECENT_ROUTE_AGE_MAX && neighbour != sender && neighbour != header.source;
+        let to = self.neighbour_address(neighbour).filter(|_| is_usable)?;
+        Some(Hop { to, neighbour, header: Header { hops: header.hops + 1, is_probe_only, ..header } })
     }
 
-    /// Forwards along this node's own path to the destination, or else back along a learned route.
-    /// Either way the next hop is a linked peer, at an address that it has proven.
+    /// Returns the next hop on this node's own path to the destination, or else on a learned route. In both
+    /// cases the next hop is a linked peer, at a verified address.
     fn next_hop(&self, now: Mono, sender: ShortId, header: Header) -> Option<Hop> {
         if header.hops >= HOPS_MAX {
             return None;
         }
-        let through = |neighbour: ShortId, is_refused: bool| {
-            let to =
-                self.neighbour(neighbour).filter(|_| neighbour != sender && neighbour != header.source)?;
-            let is_refused = is_refused || header.is_refused;
-            Some(Hop { to, neighbour, header: Header { hops: header.hops + 1, is_refused, ..header } })
+        let through = |neighbour: ShortId, is_probe_only: bool| {
+            let to = self
+                .neighbour_address(neighbour)
+                .filter(|_| neighbour != sender && neighbour != header.source)?;
+            let is_probe_only = is_probe_only || header.is_probe_only;
+            Some(Hop { to, neighbour, header: Header { hops: header.hops + 1, is_probe_only, ..header } })
         };
         let link = self.link(header.destination).filter(|link| link.health != Health::Lost);
         let own = link.and_then(|link| match link.path {
             Path::Direct(_) => through(header.destination, false),
             Path::Relay(relay) => through(relay, false),
         });
-        own.or_else(|| self.routes.get(now, header.destination).and_then(|r| through(r.via, r.is_refused)))
+        own.or_else(|| self.routes.get(now, header.destination).and_then(|r| through(r.via, r.is_probe_only)))
     }
 
-    /// Records where a neighbour's frames come from. Returns whether the address is new.
+    /// Records a source address of a neighbour's frames. Returns whether the address is new.
     pub(crate) fn add_source(&mut self, id: ShortId, address: SocketAddr) -> bool {
         if self.sources.insert(address, id) == Some(id) {
             return false;
@@ -252,7 +267,7 @@ impl Paths {
         link.sources.retain(|known| *known != address);
         link.sources.insert(0, address);
         if link.sources.len() > SOURCES_MAX {
-            // Never the address in use.
+            // Never evict the address in use.
             let in_use = |address: &SocketAddr| link.path == Path::Direct(*address);
             let oldest = link.sources.iter().rposition(|address| !in_use(address)).unwrap_or(SOURCES_MAX);
             let oldest = link.sources.remove(oldest);

@@ -1,7 +1,7 @@
-//! The state of each path, for operators.
+//! Reports the state of each path to operators.
 
 use super::Paths;
-use super::probing::HEARD_FOR;
+use super::probing::PROBE_ONLY_RESPONSE_TTL;
 use crate::address::is_tunnel;
 use crate::peer::{Health, Path, Peer};
 use orbweave_model::{Mono, NodeId};
@@ -15,9 +15,9 @@ pub struct PeerPath {
     pub peer: NodeId,
     /// The path in use.
     pub path: PathKind,
-    /// Why it is in use.
+    /// The reason why this path is in use.
     pub reason: Reason,
-    /// Its round-trip time when last probed.
+    /// The path's round-trip time when it was last probed.
     pub rtt: Option<Duration>,
 }
 
@@ -28,7 +28,7 @@ pub enum PathKind {
     Direct(SocketAddr),
     /// TLS and WebSocket over TCP.
     Tcp,
-    /// Through other members.
+    /// Relayed through other members.
     Relayed {
         /// The first relay.
         via: NodeId,
@@ -39,14 +39,14 @@ pub enum PathKind {
     None,
 }
 
-/// Why a link uses its path.
+/// The reason why a link uses its current path.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Reason {
     /// UDP worked when the peer was dialled.
     Direct,
     /// Probing found this direct path: a hole was punched, or an address changed.
     Upgraded,
-    /// UDP gets no response, and TCP does.
+    /// The peer responds over TCP but not over UDP.
     UdpFailed,
     /// Direct probes get no response.
     NoDirectPath,
@@ -59,35 +59,35 @@ pub enum Reason {
     Silent,
 }
 
-/// Counters since the start.
+/// Cumulative counters since the state machine was created.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Totals {
     /// Bytes forwarded for other members.
     pub relayed_bytes: u64,
     /// Packets dropped at the relay rate limit.
     pub relay_dropped_packets: u64,
-    /// Times that a link moved to another path.
+    /// Number of times that a link switched to another path.
     pub path_changes: u64,
 }
 
 impl Paths {
-    /// The path of every peer that is linked or heard.
+    /// Returns the path of every peer that is linked or has recently responded on a probe-only path.
     pub fn report(&self, now: Mono) -> Vec<PeerPath> {
         self.peers.values().filter_map(|peer| self.describe(now, peer)).collect()
     }
 
-    /// The path of one peer, if it is linked or heard.
+    /// Returns the path of one peer, if it is linked or has recently responded on a probe-only path.
     pub fn path_of(&self, now: Mono, peer: NodeId) -> Option<PeerPath> {
         self.describe(now, self.peer(peer)?)
     }
 
-    /// Counters since the start.
+    /// Returns the cumulative counters.
     pub fn totals(&self) -> Totals {
         self.totals
     }
 
     fn describe(&self, now: Mono, peer: &Peer) -> Option<PeerPath> {
-        let refused = peer.refused.filter(|(_, at)| now.since(*at) < HEARD_FOR);
+        let refused = peer.probe_only_response.filter(|(_, at)| now.since(*at) < PROBE_ONLY_RESPONSE_TTL);
         let (path, reason) = match (&peer.link, refused) {
             (Some(link), _) if link.health != Health::Lost => match link.path {
                 Path::Direct(address) if is_tunnel(address) => (PathKind::Tcp, Reason::UdpFailed),

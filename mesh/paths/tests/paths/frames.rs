@@ -1,6 +1,6 @@
-//! The wire format, and what strangers and damaged frames can achieve.
+//! Tests of the wire format, and of the handling of unauthenticated and corrupted frames.
 
-use crate::network::{key, machine};
+use crate::network::{key, new_paths};
 use orbweave_golden::pinned;
 use orbweave_model::Mono;
 use orbweave_paths::frame::{Header, OVERHEAD_BYTES};
@@ -28,26 +28,27 @@ fn link(paths: &mut Paths, peer: usize, secret: u8) {
     );
 }
 
-fn sent(paths: &mut Paths) -> Vec<(SocketAddr, Vec<u8>)> {
+fn take_sent_frames(paths: &mut Paths) -> Vec<(SocketAddr, Vec<u8>)> {
     let outputs = std::iter::from_fn(|| paths.poll_output());
     outputs
         .filter_map(|output| if let Output::Send { to, frame } = output { Some((to, frame)) } else { None })
         .collect()
 }
 
-/// Nodes 0 and 2 are linked to node 1, and node 0 has found the route to node 2. Also the frames that took.
-fn chain() -> ([Paths; 3], Vec<Vec<u8>>) {
-    let mut nodes = [0, 1, 2].map(|index| machine(index, 1, Some(RATE)));
+/// Returns three nodes, where nodes 0 and 2 are linked to node 1 and node 0 has found the route to node 2.
+/// Also returns the frames exchanged to find it.
+fn three_node_chain() -> ([Paths; 3], Vec<Vec<u8>>) {
+    let mut nodes = [0, 1, 2].map(|index| new_paths(index, 1, Some(RATE)));
     for (me, peer, secret) in [(0, 1, 1), (1, 0, 1), (1, 2, 2), (2, 1, 2)] {
         link(&mut nodes[me], peer, secret);
     }
-    nodes[0].seek(NOW, key(2).node_id());
-    let pass = |(from, to): (usize, usize)| {
-        let (_, frame) = sent(&mut nodes[from]).pop().expect("a frame");
+    nodes[0].find_relay(NOW, key(2).node_id());
+    let deliver = |(from, to): (usize, usize)| {
+        let (_, frame) = take_sent_frames(&mut nodes[from]).pop().expect("a frame");
         nodes[to].handle_frame(NOW, address(from), &frame);
         frame
     };
-    let frames = [(0, 1), (1, 2), (2, 1), (1, 0)].map(pass).to_vec();
+    let frames = [(0, 1), (1, 2), (2, 1), (1, 0)].map(deliver).to_vec();
     assert!(nodes[0].has_route(NOW, key(2).node_id()));
     (nodes, frames)
 }
@@ -68,7 +69,7 @@ fn messages() -> [Message; 3] {
         nonce: 7,
         boot: Some(9),
         hops: 2,
-        is_refused: false,
+        is_probe_only: false,
         last_relay: 5,
         prober: 6,
         probed_peers: 3,
@@ -82,18 +83,18 @@ fn messages() -> [Message; 3] {
 }
 
 #[test]
-fn frames_and_messages_keep_their_bytes() {
+fn the_encoding_of_frames_and_messages_is_stable() {
     for (name, message) in ["ping", "pong", "signed-pong"].into_iter().zip(messages()) {
         assert_eq!(Message::decode(&pinned!(name, &message.encode())), Some(message));
     }
-    let ([mut sender, ..], _) = chain();
+    let ([mut sender, ..], _) = three_node_chain();
     pinned!("frame", &frame_for_node_2(&mut sender, b"packet"));
 }
 
 #[test]
 fn a_relay_forwards_once_and_only_while_both_ends_are_linked() {
     for gone in [0, 2] {
-        let ([mut sender, mut relay, _], _) = chain();
+        let ([mut sender, mut relay, _], _) = three_node_chain();
         let frame = frame_for_node_2(&mut sender, b"packet");
         let received = relay.handle_frame(NOW, address(0), &frame);
         assert!(matches!(received, Received::Forward { hop, packet: b"packet" } if hop.to == address(2)));
@@ -105,14 +106,14 @@ fn a_relay_forwards_once_and_only_while_both_ends_are_linked() {
 }
 
 #[test]
-fn a_stranger_gets_nothing_relayed_and_no_response() {
-    let ([_, mut relay, _], captured) = chain();
-    // One claims a member's id, one its own; both have the wrong secret.
+fn an_unauthenticated_peer_gets_no_relaying_and_no_response() {
+    let ([_, mut relay, _], captured) = three_node_chain();
+    // The first sender claims a member's id, and the second uses its own. Both have the wrong secret.
     for index in [0, 7] {
-        let mut stranger = machine(index, 1, None);
-        link(&mut stranger, 1, 99);
-        stranger.seek(NOW, key(2).node_id());
-        let probes = sent(&mut stranger).into_iter().map(|(_, frame)| frame);
+        let mut outsider = new_paths(index, 1, None);
+        link(&mut outsider, 1, 99);
+        outsider.find_relay(NOW, key(2).node_id());
+        let probes = take_sent_frames(&mut outsider).into_iter().map(|(_, frame)| frame);
         for frame in probes.chain(captured.clone()) {
             for from in [address(0), address(7)] {
                 assert_eq!(relay.handle_frame(NOW, from, &frame), Received::Rejected);
@@ -120,30 +121,31 @@ fn a_stranger_gets_nothing_relayed_and_no_response() {
         }
     }
     relay.handle_timeout(NOW + Duration::from_secs(60));
-    assert_eq!(sent(&mut relay), []);
+    assert_eq!(take_sent_frames(&mut relay), []);
 }
 
 #[test]
-fn a_relay_cannot_answer_for_another_node() {
+fn a_relay_cannot_respond_on_behalf_of_another_node() {
     let [.., Message { signed_pong: Some(pong), .. }] = messages() else { unreachable!() };
     assert!(pong.is_signed_by(key(0).node_id()) && !pong.is_signed_by(key(1).node_id()));
 
-    // Node 1 is linked to a node that has node 2's short id, and another key.
-    let ([mut prober, mut relay, mut other], _) = chain();
+    // The prober searches for a node that has node 2's short id but a different key. Node 1 is linked only to
+    // the real node 2.
+    let ([mut prober, mut relay, mut other], _) = three_node_chain();
     let mut absent = key(2).node_id();
     absent.0[8..].copy_from_slice(&key(3).node_id().0[8..]);
     let later = NOW + Duration::from_secs(60);
-    prober.seek(later, absent);
-    relay.handle_frame(later, address(0), &sent(&mut prober).pop().unwrap().1);
-    other.handle_frame(later, address(1), &sent(&mut relay).pop().unwrap().1);
-    relay.handle_frame(later, address(2), &sent(&mut other).pop().unwrap().1);
-    prober.handle_frame(later, address(1), &sent(&mut relay).pop().unwrap().1);
+    prober.find_relay(later, absent);
+    relay.handle_frame(later, address(0), &take_sent_frames(&mut prober).pop().unwrap().1);
+    other.handle_frame(later, address(1), &take_sent_frames(&mut relay).pop().unwrap().1);
+    relay.handle_frame(later, address(2), &take_sent_frames(&mut other).pop().unwrap().1);
+    prober.handle_frame(later, address(1), &take_sent_frames(&mut relay).pop().unwrap().1);
     assert_eq!(prober.poll_output(), None);
 }
 
 #[test]
 fn the_rate_limit_drops_bulk_before_small_packets() {
-    let ([mut sender, mut relay, _], _) = chain();
+    let ([mut sender, mut relay, _], _) = three_node_chain();
     let mut forwards = |at: Mono, bytes: usize| {
         let frame = frame_for_node_2(&mut sender, &vec![0x40; bytes - OVERHEAD_BYTES]);
         matches!(relay.handle_frame(at, address(0), &frame), Received::Forward { .. })
@@ -163,18 +165,18 @@ proptest! {
 
     #[test]
     fn arbitrary_bytes_are_rejected(mut bytes in prop::collection::vec(any::<u8>(), 1..200), kind in 0..5_u8) {
-        let ([_, mut relay, _], _) = chain();
+        let ([_, mut relay, _], _) = three_node_chain();
         bytes[0] = kind;
         prop_assert_eq!(Header::parse(&bytes).is_some(), (1..=3).contains(&kind) && bytes.len() >= OVERHEAD_BYTES);
         prop_assert_eq!(relay.handle_frame(NOW, address(0), &bytes), Received::Rejected);
-        prop_assert_eq!(sent(&mut relay), []);
+        prop_assert_eq!(take_sent_frames(&mut relay), []);
     }
 
     #[test]
     fn a_frame_with_any_bit_flipped_or_cut_short_is_rejected(
         packet in prop::collection::vec(any::<u8>(), 0..1_420), at: Index, bit in 0..8_u8,
     ) {
-        let ([mut sender, mut relay, _], _) = chain();
+        let ([mut sender, mut relay, _], _) = three_node_chain();
         let frame = frame_for_node_2(&mut sender, &packet);
         let mut flipped = frame.clone();
         *at.get_mut(&mut flipped) ^= 1_u8 << bit;
@@ -195,7 +197,7 @@ proptest! {
         if let Some(message) = Message::decode(&bytes) {
             prop_assert_eq!(Message::decode(&message.encode()), Some(message.clone()));
             if let Some(pong) = &message.signed_pong {
-                prop_assert!(pong.unverified().is_none_or(|body| body.addresses.len() <= 16));
+                prop_assert!(pong.decode_unverified().is_none_or(|body| body.addresses.len() <= 16));
                 prop_assert_eq!(pong.is_signed_by(key(0).node_id()), message.signed_pong == original.signed_pong);
             }
         }

@@ -1,4 +1,4 @@
-//! The path machine in virtual time.
+//! Tests of the path state machine in virtual time.
 
 mod frames;
 mod network;

@@ -1,4 +1,5 @@
-//! Machines on a network with NATs, and a stand-in for QUIC that sends heartbeats and acknowledges them.
+//! A simulated network with NATs that connects path state machines, and a mock of QUIC that sends and
+//! acknowledges heartbeats.
 
 use orbweave_model::{Mono, NodeId};
 use orbweave_paths::frame::Header;
@@ -20,20 +21,20 @@ const HEARTBEAT: u8 = 0x40;
 const ACK: u8 = 0x41;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Kind {
+pub enum Connectivity {
     Public,
-    /// Keeps the port, and lets in only what it was sent to.
+    /// A home NAT: it preserves the port, and accepts packets only from addresses that the node has sent to.
     Home,
-    /// The same with another port for each destination.
+    /// A NAT that filters like `Home`, but uses a different port for each destination.
     Symmetric,
-    /// No UDP; tunnels to public nodes work.
+    /// UDP is blocked, but tunnels to public nodes work.
     TcpOnly,
 }
 
 pub struct Node {
     pub paths: Paths,
     pub id: NodeId,
-    pub kind: Kind,
+    pub kind: Connectivity,
     pub address: SocketAddr,
     pub zone: u8,
     pub relays: bool,
@@ -42,9 +43,9 @@ pub struct Node {
     mappings: BTreeMap<SocketAddr, SocketAddr>,
     /// The home address of each link.
     pub homes: BTreeMap<usize, SocketAddr>,
-    /// When a heartbeat was last acknowledged.
+    /// The time of the last acknowledged heartbeat, for each peer.
     acked: BTreeMap<usize, Mono>,
-    pub heard: BTreeMap<NodeId, Mono>,
+    pub alive_without_path: BTreeMap<NodeId, Mono>,
     pub dials: Vec<NodeId>,
 }
 
@@ -57,7 +58,7 @@ pub struct Network {
     /// Probes that reached their destination through a relay.
     pub pings_received: usize,
     tunnels: Vec<[usize; 2]>,
-    /// Receiver, source address, bytes. They arrive in the next step.
+    /// Packets that arrive in the next step, as (receiver, source address, bytes).
     in_flight: Vec<(usize, SocketAddr, Vec<u8>)>,
     rng: ChaCha8Rng,
 }
@@ -66,14 +67,14 @@ pub fn key(index: usize) -> SecretKey {
     SecretKey::from_bytes([index as u8 + 1; 32])
 }
 
-pub fn machine(index: usize, boot: u64, relay_bytes_per_s: Option<u64>) -> Paths {
+pub fn new_paths(index: usize, boot: u64, relay_bytes_per_s: Option<u64>) -> Paths {
     Paths::new(Config { key: key(index), boot, seed: [index as u8 ^ boot as u8; 32], relay_bytes_per_s })
 }
 
 impl Network {
-    pub fn new(seed: u64, kinds: &[Kind]) -> Self {
-        let node = |(index, kind): (usize, &Kind)| Node {
-            paths: machine(index, 1, Some(1 << 20)),
+    pub fn new(seed: u64, kinds: &[Connectivity]) -> Self {
+        let node = |(index, kind): (usize, &Connectivity)| Node {
+            paths: new_paths(index, 1, Some(1 << 20)),
             id: key(index).node_id(),
             kind: *kind,
             address: SocketAddr::from(([198, 51, 100, index as u8], 8081)),
@@ -83,7 +84,7 @@ impl Network {
             mappings: BTreeMap::new(),
             homes: BTreeMap::new(),
             acked: BTreeMap::new(),
-            heard: BTreeMap::new(),
+            alive_without_path: BTreeMap::new(),
             dials: Vec::new(),
         };
         Self {
@@ -99,15 +100,15 @@ impl Network {
         }
     }
 
-    pub fn opt_out(&mut self, index: usize) {
-        (self.nodes[index].paths, self.nodes[index].relays) = (machine(index, 1, None), false);
+    pub fn disable_relaying(&mut self, index: usize) {
+        (self.nodes[index].paths, self.nodes[index].relays) = (new_paths(index, 1, None), false);
     }
 
     pub fn cut(&mut self, a: usize, b: usize) {
         self.cut.extend([(a, b), (b, a)]);
     }
 
-    pub fn renumber(&mut self, index: usize, address: SocketAddr) {
+    pub fn change_address(&mut self, index: usize, address: SocketAddr) {
         let node = &mut self.nodes[index];
         node.address = address;
         node.mappings.clear();
@@ -115,19 +116,19 @@ impl Network {
         node.paths.handle_network_change(self.now);
     }
 
-    /// Dials as the driver does: directly if that works, otherwise by asking for a relay.
+    /// Dials as the driver does: directly if that works, otherwise by searching for a relay.
     pub fn dial(&mut self, a: usize, b: usize) {
         if self.nodes[a].homes.contains_key(&b) {
             return;
         }
         let (id, address) = (self.nodes[b].id, self.nodes[b].address);
-        if self.nodes[b].kind != Kind::Public || self.cut.contains(&(a, b)) {
-            self.nodes[a].paths.seek(self.now, id);
-        } else if self.nodes[a].kind == Kind::TcpOnly {
+        if self.nodes[b].kind != Connectivity::Public || self.cut.contains(&(a, b)) {
+            self.nodes[a].paths.find_relay(self.now, id);
+        } else if self.nodes[a].kind == Connectivity::TcpOnly {
             let tunnel = self.open_tunnel(a, b);
             self.link([(a, tunnel), (b, tunnel)]);
         } else {
-            let source = self.source(a, address);
+            let source = self.mapped_source(a, address);
             self.link([(a, address), (b, source)]);
         }
     }
@@ -137,7 +138,7 @@ impl Network {
         (0..count * count).filter(|n| n / count != n % count).for_each(|n| self.dial(n / count, n % count));
     }
 
-    /// Each end with its home address for the other, the dialler first.
+    /// Links two nodes. `ends` holds each node's index and its home address for the other, dialler first.
     fn link(&mut self, ends: [(usize, SocketAddr); 2]) {
         let secret = self.rng.random();
         for (accepted, (me, home), (other, seen)) in [(false, ends[0], ends[1]), (true, ends[1], ends[0])] {
@@ -157,9 +158,10 @@ impl Network {
         tunnel_address(self.tunnels.len() as u64 - 1)
     }
 
-    fn source(&mut self, from: usize, to: SocketAddr) -> SocketAddr {
+    fn mapped_source(&mut self, from: usize, to: SocketAddr) -> SocketAddr {
         let node = &mut self.nodes[from];
-        let port = if node.kind == Kind::Symmetric { self.rng.random_range(10_000..60_000) } else { 8081 };
+        let port =
+            if node.kind == Connectivity::Symmetric { self.rng.random_range(10_000..60_000) } else { 8081 };
         *node.mappings.entry(to).or_insert(SocketAddr::new(node.address.ip(), port))
     }
 
@@ -169,17 +171,17 @@ impl Network {
         let (receiver, source) = if let Some((_, [a, b])) = tunnel {
             (if from == *a { *b } else { *a }, to)
         } else {
-            let source = self.source(from, to);
+            let source = self.mapped_source(from, to);
             let Some(receiver) = self.nodes.iter().position(|node| node.address.ip() == to.ip()) else {
                 return;
             };
             let node = &self.nodes[receiver];
             let is_let_in = match node.kind {
-                Kind::Public => to == node.address,
-                Kind::Home | Kind::Symmetric => node.mappings.get(&source) == Some(&to),
-                Kind::TcpOnly => false,
+                Connectivity::Public => to == node.address,
+                Connectivity::Home | Connectivity::Symmetric => node.mappings.get(&source) == Some(&to),
+                Connectivity::TcpOnly => false,
             };
-            if !is_let_in || self.nodes[from].kind == Kind::TcpOnly {
+            if !is_let_in || self.nodes[from].kind == Connectivity::TcpOnly {
                 return;
             }
             (receiver, source)
@@ -224,7 +226,7 @@ impl Network {
             paths.handle_plain(self.now, source);
             (source, bytes)
         };
-        // Like a QUIC client, this drops whatever does not come from the home address.
+        // Like a QUIC client, drop packets that do not come from the home address.
         let peer = usize::from(packet[1]);
         match packet[0] {
             _ if self.nodes[me].homes.get(&peer) != Some(&from) => {}
@@ -249,13 +251,15 @@ impl Network {
                 }
                 Output::OpenTunnel(id) => {
                     let peer = self.index_of(id);
-                    if self.nodes[peer].kind == Kind::Public && !self.cut.contains(&(me, peer)) {
+                    if self.nodes[peer].kind == Connectivity::Public && !self.cut.contains(&(me, peer)) {
                         let tunnel = self.open_tunnel(me, peer);
                         self.nodes[me].paths.handle_tunnel_open(self.now, id, tunnel);
                     }
                 }
-                Output::Heard { peer } => drop(self.nodes[me].heard.insert(peer, self.now)),
-                Output::PathChanged(_) | Output::Close(_) | Output::Observed => {}
+                Output::AliveWithoutPath { peer } => {
+                    self.nodes[me].alive_without_path.insert(peer, self.now);
+                }
+                Output::PathChanged(_) | Output::Close(_) | Output::ObservedAddressesChanged => {}
             }
         }
     }
@@ -286,12 +290,12 @@ impl Network {
         (0..duration.as_millis() / STEP.as_millis()).for_each(|_| self.step());
     }
 
-    /// Runs until the condition holds. Returns whether it did in time.
+    /// Runs until the condition holds, for at most `seconds`. Returns whether it held in time.
     #[must_use]
-    pub fn within(&mut self, seconds: u64, holds: impl Fn(&Self) -> bool) -> bool {
+    pub fn run_until(&mut self, seconds: u64, condition: impl Fn(&Self) -> bool) -> bool {
         (0..seconds * 100).any(|_| {
             self.step();
-            holds(self)
+            condition(self)
         })
     }
 
@@ -299,12 +303,14 @@ impl Network {
         self.nodes[a].acked.get(&b).is_some_and(|at| self.now.since(*at) <= within)
     }
 
-    /// Whether heartbeats sent from now on are acknowledged between these pairs, both ways, in time.
+    /// Returns whether each pair acknowledges new heartbeats in both directions within `seconds`.
     #[must_use]
-    pub fn talk_within(&mut self, seconds: u64, pairs: &[(usize, usize)]) -> bool {
+    pub fn exchange_heartbeats_within(&mut self, seconds: u64, pairs: &[(usize, usize)]) -> bool {
         let start = self.now + 20 * STEP;
-        let talks = |net: &Self, a: usize, b| net.nodes[a].acked.get(&b).is_some_and(|at| *at > start);
-        self.within(seconds, |net| pairs.iter().all(|(a, b)| talks(net, *a, *b) && talks(net, *b, *a)))
+        let is_acked = |net: &Self, a: usize, b| net.nodes[a].acked.get(&b).is_some_and(|at| *at > start);
+        self.run_until(seconds, |net| {
+            pairs.iter().all(|(a, b)| is_acked(net, *a, *b) && is_acked(net, *b, *a))
+        })
     }
 
     pub fn live_pairs(&self) -> Vec<(usize, usize)> {

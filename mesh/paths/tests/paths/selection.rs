@@ -1,27 +1,27 @@
-//! Which path links take, and how fast they change it.
+//! Tests of which path a link selects, and how quickly it switches paths.
 
-use crate::network::Kind::{Home, Public, Symmetric, TcpOnly};
-use crate::network::{Kind, Network, machine};
+use crate::network::Connectivity::{Home, Public, Symmetric, TcpOnly};
+use crate::network::{Connectivity, Network, new_paths};
 use orbweave_paths::{Nat, PathKind, Reason};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use std::time::Duration;
 
-fn linked(kinds: &[Kind]) -> Network {
+fn linked_network(kinds: &[Connectivity]) -> Network {
     let mut net = Network::new(1, kinds);
     net.dial_all();
-    assert!(net.talk_within(5, &net.live_pairs()));
+    assert!(net.exchange_heartbeats_within(5, &net.live_pairs()));
     net
 }
 
-fn relay_of(net: &Network, a: usize, b: usize) -> usize {
+fn relay_between(net: &Network, a: usize, b: usize) -> usize {
     let PathKind::Relayed { via, .. } = net.path(a, b) else { panic!("{:?}", net.path(a, b)) };
     net.index_of(via)
 }
 
 #[test]
 fn healthy_direct_links_send_no_frames() {
-    let mut net = linked(&[Public, Public, Home]);
+    let mut net = linked_network(&[Public, Public, Home]);
     net.run(Duration::from_secs(10));
     net.frames_sent = 0;
     net.run(Duration::from_secs(120));
@@ -29,38 +29,38 @@ fn healthy_direct_links_send_no_frames() {
 }
 
 #[test]
-fn two_home_routers_are_punched_through() {
-    let mut net = linked(&[Public, Home, Home]);
-    assert!(net.within(2, |net| net.is_direct(1, 2)));
+fn hole_punching_connects_nodes_behind_two_home_routers() {
+    let mut net = linked_network(&[Public, Home, Home]);
+    assert!(net.run_until(2, |net| net.is_direct(1, 2)));
     net.nodes[0].is_up = false;
-    assert!(net.talk_within(1, &[(1, 2)]));
+    assert!(net.exchange_heartbeats_within(1, &[(1, 2)]));
     assert_eq!(net.nodes[1].paths.path_of(net.now, net.nodes[2].id).unwrap().reason, Reason::Upgraded);
 }
 
 #[test]
 fn symmetric_nats_stay_relayed_and_move_when_the_relay_dies() {
-    let mut net = linked(&[Public, Public, Symmetric, Symmetric]);
+    let mut net = linked_network(&[Public, Public, Symmetric, Symmetric]);
     net.run(Duration::from_secs(30));
-    let relay = relay_of(&net, 2, 3);
+    let relay = relay_between(&net, 2, 3);
     net.nodes[relay].is_up = false;
-    assert!(net.talk_within(2, &[(2, 3)]));
-    assert_eq!((relay_of(&net, 2, 3), relay_of(&net, 3, 2)), (1 - relay, 1 - relay));
+    assert!(net.exchange_heartbeats_within(2, &[(2, 3)]));
+    assert_eq!((relay_between(&net, 2, 3), relay_between(&net, 3, 2)), (1 - relay, 1 - relay));
 }
 
 #[test]
-fn a_broken_route_is_bypassed_and_taken_again_once_it_works() {
+fn a_broken_route_is_bypassed_and_used_again_once_it_works() {
     for is_one_way in [false, true] {
-        let mut net = linked(&[Public, Public, Public]);
+        let mut net = linked_network(&[Public, Public, Public]);
         net.cut.insert((0, 2));
         net.cut.extend((!is_one_way).then_some((2, 0)));
-        assert!(net.talk_within(3, &[(0, 2)]));
-        assert_eq!(relay_of(&net, 0, 2), 1);
+        assert!(net.exchange_heartbeats_within(3, &[(0, 2)]));
+        assert_eq!(relay_between(&net, 0, 2), 1);
         net.run(Duration::from_secs(60));
         net.cut.clear();
-        assert!(net.within(5, |net| net.is_direct(0, 2)));
+        assert!(net.run_until(5, |net| net.is_direct(0, 2)));
         net.run(Duration::from_secs(10));
         net.frames_sent = 0;
-        assert!(net.talk_within(2, &[(0, 2)]));
+        assert!(net.exchange_heartbeats_within(2, &[(0, 2)]));
         assert_eq!(net.frames_sent, 0, "packets are plain again");
     }
 }
@@ -68,34 +68,34 @@ fn a_broken_route_is_bypassed_and_taken_again_once_it_works() {
 #[test]
 fn either_end_may_change_its_address() {
     for moved in 0..2 {
-        let mut net = linked(&[Public, Public]);
-        net.renumber(moved, "203.0.113.77:8081".parse().unwrap());
-        assert!(net.talk_within(2, &[(0, 1)]), "node {moved} moved");
+        let mut net = linked_network(&[Public, Public]);
+        net.change_address(moved, "203.0.113.77:8081".parse().unwrap());
+        assert!(net.exchange_heartbeats_within(2, &[(0, 1)]), "node {moved} moved");
     }
 }
 
 #[test]
-fn a_relay_that_changes_its_address_twice_in_a_second_is_followed_at_once() {
-    let mut net = linked(&[Public, Public, Public]);
+fn a_relay_that_changes_its_address_twice_in_a_second_is_followed_immediately() {
+    let mut net = linked_network(&[Public, Public, Public]);
     net.cut(1, 2);
     net.run(Duration::from_secs(10));
-    net.renumber(0, "203.0.113.76:8081".parse().unwrap());
+    net.change_address(0, "203.0.113.76:8081".parse().unwrap());
     net.run(Duration::from_millis(500));
     let address = "203.0.113.77:8081".parse().unwrap();
-    net.renumber(0, address);
+    net.change_address(0, address);
     net.run(Duration::from_millis(300));
     assert_eq!((net.path(1, 0), net.path(2, 0)), (PathKind::Direct(address), PathKind::Direct(address)));
 }
 
 #[test]
 fn a_node_without_udp_uses_tunnels_and_udp_once_that_works() {
-    let mut net = linked(&[Public, Public, TcpOnly, Symmetric]);
+    let mut net = linked_network(&[Public, Public, TcpOnly, Symmetric]);
     assert_eq!((net.path(2, 0), net.path(1, 2)), (PathKind::Tcp, PathKind::Tcp));
-    assert!(relay_of(&net, 2, 3) < 2);
+    assert!(relay_between(&net, 2, 3) < 2);
     net.nodes[2].kind = Home;
-    assert!(net.within(5, |net| net.is_direct(2, 0) && net.is_direct(2, 1)));
+    assert!(net.run_until(5, |net| net.is_direct(2, 0) && net.is_direct(2, 1)));
     net.nodes[2].kind = TcpOnly;
-    assert!(net.talk_within(3, &net.live_pairs()));
+    assert!(net.exchange_heartbeats_within(3, &net.live_pairs()));
 }
 
 #[test]
@@ -103,38 +103,39 @@ fn gateways_without_a_common_neighbour_find_the_link_between_their_zones() {
     let mut net = Network::new(1, &[Symmetric, Public, Public, Symmetric]);
     (net.nodes[2].zone, net.nodes[3].zone) = (1, 1);
     [(0, 1), (1, 2), (3, 2), (0, 3)].into_iter().for_each(|(a, b)| net.dial(a, b));
-    assert!(net.talk_within(3, &[(0, 3)]));
+    assert!(net.exchange_heartbeats_within(3, &[(0, 3)]));
     net.run(Duration::from_secs(120));
-    assert!(net.talk_within(1, &[(0, 3)]));
+    assert!(net.exchange_heartbeats_within(1, &[(0, 3)]));
     assert_eq!(net.path(0, 3), PathKind::Relayed { via: net.nodes[1].id, hops: 2 });
 }
 
 #[test]
-fn a_member_that_opted_out_carries_no_data_but_shows_who_is_alive() {
+fn a_member_that_opted_out_relays_liveness_proofs_but_no_data() {
     let mut net = Network::new(1, &[Public, Symmetric, Symmetric]);
-    net.opt_out(0);
+    net.disable_relaying(0);
     net.dial_all();
     net.run(Duration::from_secs(1));
     let peer = net.nodes[2].id;
-    let is_silent = |net: &Network| net.now.since(net.nodes[1].heard[&peer]) > Duration::from_secs(3);
-    assert!(!net.within(200, is_silent));
+    let is_silent =
+        |net: &Network| net.now.since(net.nodes[1].alive_without_path[&peer]) > Duration::from_secs(3);
+    assert!(!net.run_until(200, is_silent));
     let reason = net.nodes[1].paths.path_of(net.now, peer).unwrap().reason;
     assert_eq!(reason, Reason::RelayRefused { by: net.nodes[0].id });
     assert!(!net.nodes[1].homes.contains_key(&2));
     assert_eq!(net.nodes[0].paths.totals().relayed_bytes, 0);
     net.nodes[2].is_up = false;
-    assert!(net.within(4, is_silent));
+    assert!(net.run_until(4, is_silent));
 }
 
 #[test]
-fn a_member_that_opted_out_makes_nobody_unreachable_while_another_relays() {
+fn a_member_that_opted_out_leaves_all_nodes_reachable_while_another_relays() {
     let mut net = Network::new(1, &[Public, Public, Symmetric, Symmetric]);
-    net.opt_out(0);
+    net.disable_relaying(0);
     net.dial_all();
-    assert!(net.talk_within(3, &net.live_pairs()));
+    assert!(net.exchange_heartbeats_within(3, &net.live_pairs()));
     net.cut(2, 0);
-    assert!(net.talk_within(3, &net.live_pairs()));
-    assert!(net.nodes.iter().all(|node| node.heard.is_empty()));
+    assert!(net.exchange_heartbeats_within(3, &net.live_pairs()));
+    assert!(net.nodes.iter().all(|node| node.alive_without_path.is_empty()));
 }
 
 #[test]
@@ -143,52 +144,52 @@ fn a_node_with_many_relayed_peers_moves_them_all_and_probes_them_rarely() {
     (2..152).for_each(|node| net.dial(node, 0));
     (3..152).for_each(|node| net.dial(2, node));
     let pairs: Vec<_> = (3..152).map(|node| (2, node)).collect();
-    assert!(net.talk_within(3, &pairs));
+    assert!(net.exchange_heartbeats_within(3, &pairs));
     (2..152).for_each(|node| net.dial(node, 1));
     net.run(Duration::from_secs(10));
     net.pings_received = 0;
     net.run(Duration::from_secs(20));
     assert!(net.pings_received < 300, "{} in 20 s", net.pings_received);
     net.nodes[0].is_up = false;
-    assert!(net.talk_within(3, &pairs));
+    assert!(net.exchange_heartbeats_within(3, &pairs));
 }
 
 #[test]
 fn a_silent_or_restarted_peer_is_redialled_with_backoff() {
-    let mut net = linked(&[Public, Public]);
+    let mut net = linked_network(&[Public, Public]);
     net.nodes[1].is_up = false;
-    assert!(net.within(4, |net| !net.nodes[0].dials.is_empty()));
+    assert!(net.run_until(4, |net| !net.nodes[0].dials.is_empty()));
     net.run(Duration::from_secs(300));
     assert!((8..16).contains(&net.nodes[0].dials.len()), "{}", net.nodes[0].dials.len());
 
-    let mut net = linked(&[Public, Symmetric, Symmetric]);
+    let mut net = linked_network(&[Public, Symmetric, Symmetric]);
     net.run(Duration::from_secs(10));
-    net.nodes[2].paths = machine(2, 2, None);
+    net.nodes[2].paths = new_paths(2, 2, None);
     net.nodes[2].homes.clear();
     net.nodes[1].dials.clear();
     net.dial(2, 0);
-    assert!(net.within(2, |net| !net.nodes[1].dials.is_empty()));
+    assert!(net.run_until(2, |net| !net.nodes[1].dials.is_empty()));
 }
 
 #[test]
 fn only_a_node_behind_nat_keeps_dialling_a_neighbour_that_left() {
     let private = ["192.168.1.2:8081".parse().unwrap()];
     for (kind, dials) in [(Public, 0..1), (Home, 50..70), (TcpOnly, 50..70)] {
-        let mut net = linked(&[Public, kind]);
+        let mut net = linked_network(&[Public, kind]);
         let (hub, own) = (net.nodes[0].id, [net.nodes[1].address]);
         net.nodes[0].is_up = false;
         net.nodes[1].homes.clear();
         net.nodes[1].paths.handle_link_lost(net.now, hub, if kind == Public { &own } else { &private });
-        assert_eq!(net.within(3, |net| net.nodes[1].dials == [hub]), kind != Public);
+        assert_eq!(net.run_until(3, |net| net.nodes[1].dials == [hub]), kind != Public);
         net.run(Duration::from_secs(1_200));
         assert!(dials.contains(&net.nodes[1].dials.len()), "{kind:?}: {}", net.nodes[1].dials.len());
-        assert_eq!(net.nodes[1].paths.next_timeout(), None, "it gives up in the end");
+        assert_eq!(net.nodes[1].paths.next_timeout(), None, "the node eventually stops dialling");
     }
 }
 
 #[test]
-fn the_type_of_nat_and_the_public_address_come_from_peers() {
-    let net = linked(&[Public, Public, Home, Symmetric]);
+fn the_nat_type_and_public_address_are_learned_from_peers() {
+    let net = linked_network(&[Public, Public, Home, Symmetric]);
     let private = ["192.168.1.2:8081".parse().unwrap()];
     let [public, _, home, symmetric] = &net.nodes[..] else { unreachable!() };
     assert_eq!(public.paths.nat(&[public.address]), Nat::None);
@@ -202,7 +203,8 @@ fn the_type_of_nat_and_the_public_address_come_from_peers() {
     );
 }
 
-/// Whether the live nodes are connected by pairs of which one can dial the other.
+/// Returns whether the live nodes form a connected graph, where an edge is a pair in which one node can dial
+/// the other.
 fn is_connected(net: &Network) -> bool {
     let can_dial = |(a, b): &(usize, usize)| {
         (net.nodes[*a].kind == Public || net.nodes[*b].kind == Public) && !net.cut.contains(&(*a, *b))
@@ -218,7 +220,7 @@ fn is_connected(net: &Network) -> bool {
 }
 
 #[test]
-fn any_two_nodes_of_a_connected_network_talk_through_crashes_cuts_and_renumbering() {
+fn any_two_nodes_of_a_connected_network_communicate_despite_crashes_cuts_and_address_changes() {
     let seeds = std::env::var("PROPTEST_CASES").map_or(150, |cases| cases.parse::<u64>().unwrap() / 10);
     let mut checked = 0;
     for seed in 0..seeds {
@@ -235,14 +237,16 @@ fn any_two_nodes_of_a_connected_network_talk_through_crashes_cuts_and_renumberin
                 break;
             }
             let pairs = net.live_pairs();
-            assert!(net.talk_within(10, &pairs), "seed {seed}, after {fault} faults");
+            assert!(net.exchange_heartbeats_within(10, &pairs), "seed {seed}, after {fault} faults");
             checked += 1;
             net.run(Duration::from_secs(rng.random_range(0..20)));
             let (a, b) = pairs[rng.random_range(0..pairs.len())];
             match rng.random_range(0..3) {
                 0 if pairs.len() > 3 => net.nodes[a].is_up = false,
                 // The node publishes its new address, so one working path is enough.
-                1 if net.nodes[b].kind != Public => net.renumber(b, ([203, 0, 113, fault], 8081).into()),
+                1 if net.nodes[b].kind != Public => {
+                    net.change_address(b, ([203, 0, 113, fault], 8081).into())
+                }
                 _ => net.cut(a, b),
             }
         }

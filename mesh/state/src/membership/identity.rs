@@ -1,12 +1,12 @@
-//! Who a member is to SWIM, and how that is written.
+//! The identity of a member in SWIM, and the codec for SWIM messages.
 
 use bytes::{Buf, BufMut};
 use foca::{Header, Member, Message, State};
 use minicbor::{Decode, Encode};
 use orbweave_model::NodeId;
 
-/// A node in one of its lives. Down is final for an identity; the next generation
-/// of the same node is another one and replaces it.
+/// A node in one generation. Down is final for an identity; the node's next generation is a different
+/// identity, which replaces the old one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 #[cbor(array)]
 pub(super) struct Identity {
@@ -32,26 +32,26 @@ impl foca::Identity for Identity {
     }
 }
 
-/// What one member says of another, as SWIM spreads it.
-pub(super) struct Rumour {
-    pub about: Identity,
+/// One member's report about the state of another, spread by SWIM gossip.
+pub(super) struct MemberUpdate {
+    pub subject: Identity,
     pub state: State,
 }
 
-/// SWIM's messages in CBOR.
+/// CBOR codec for SWIM messages.
 pub(super) struct Codec;
 
-/// Why SWIM's part of a datagram was not understood.
+/// An error in encoding or decoding the SWIM part of a datagram.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum CodecError {
     #[error("{0}")]
     Malformed(#[from] minicbor::decode::Error),
     #[error("SWIM message kind {0} is not known to this version")]
     UnknownKind(u8),
-    #[error("no room left in the datagram")]
-    NoRoom,
-    #[error("bytes behind the end")]
-    Trailing,
+    #[error("no space left in the datagram")]
+    DatagramFull,
+    #[error("trailing bytes after the message")]
+    TrailingBytes,
 }
 
 #[derive(Encode, Decode)]
@@ -68,7 +68,7 @@ struct WireHeader {
     #[n(4)]
     probe: Option<u8>,
     #[n(5)]
-    about: Option<Identity>,
+    subject: Option<Identity>,
 }
 
 #[derive(Encode, Decode)]
@@ -83,8 +83,8 @@ struct WireMember {
 }
 
 impl WireHeader {
-    fn of(header: &Header<Identity>) -> Self {
-        let (kind, probe, about) = match &header.message {
+    fn from_header(header: &Header<Identity>) -> Self {
+        let (kind, probe, subject) = match &header.message {
             Message::Ping(n) => (0, Some(*n), None),
             Message::Ack(n) => (1, Some(*n), None),
             Message::PingReq { target, probe_number } => (2, Some(*probe_number), Some(*target)),
@@ -98,11 +98,11 @@ impl WireHeader {
             Message::TurnUndead => (10, None, None),
         };
         let (src, dst) = (header.src, header.dst);
-        Self { src, src_incarnation: header.src_incarnation, dst, kind, probe, about }
+        Self { src, src_incarnation: header.src_incarnation, dst, kind, probe, subject }
     }
 
-    fn header(self) -> Result<Header<Identity>, CodecError> {
-        let message = match (self.kind, self.probe, self.about) {
+    fn into_header(self) -> Result<Header<Identity>, CodecError> {
+        let message = match (self.kind, self.probe, self.subject) {
             (0, Some(n), None) => Message::Ping(n),
             (1, Some(n), None) => Message::Ack(n),
             (2, Some(probe_number), Some(target)) => Message::PingReq { target, probe_number },
@@ -119,24 +119,24 @@ impl WireHeader {
     }
 }
 
-fn put<T: Encode<()>>(value: &T, mut buf: impl BufMut) -> Result<(), CodecError> {
+fn write_item<T: Encode<()>>(value: &T, mut buf: impl BufMut) -> Result<(), CodecError> {
     let bytes = orbweave_model::wire::encode(value);
     if buf.remaining_mut() < bytes.len() {
-        return Err(CodecError::NoRoom);
+        return Err(CodecError::DatagramFull);
     }
     buf.put_slice(&bytes);
     Ok(())
 }
 
-/// Reads one item from the front of the bytes.
-fn take<'b, T: Decode<'b, ()>>(bytes: &mut &'b [u8]) -> Result<T, CodecError> {
+/// Decodes one item from the front of `bytes`, and advances the slice past it.
+fn read_item<'b, T: Decode<'b, ()>>(bytes: &mut &'b [u8]) -> Result<T, CodecError> {
     let mut decoder = minicbor::Decoder::new(bytes);
     let value = decoder.decode()?;
     *bytes = bytes.get(decoder.position()..).unwrap_or_default();
     Ok(value)
 }
 
-fn member(wire: &WireMember) -> Result<Member<Identity>, CodecError> {
+fn member_from_wire(wire: &WireMember) -> Result<Member<Identity>, CodecError> {
     let state = match wire.state {
         0 => State::Alive,
         1 => State::Suspect,
@@ -146,39 +146,40 @@ fn member(wire: &WireMember) -> Result<Member<Identity>, CodecError> {
     Ok(Member::new(wire.id, wire.incarnation, state))
 }
 
-/// Reads a whole SWIM datagram: its header, and what it says of third parties.
-pub(super) fn read(mut bytes: &[u8]) -> Result<(Header<Identity>, Vec<Rumour>), CodecError> {
-    let header = take::<WireHeader>(&mut bytes)?.header()?;
-    let mut rumours = Vec::new();
+/// Decodes a complete SWIM datagram into its header and its updates about other members.
+pub(super) fn decode_datagram(mut bytes: &[u8]) -> Result<(Header<Identity>, Vec<MemberUpdate>), CodecError> {
+    let header = read_item::<WireHeader>(&mut bytes)?.into_header()?;
+    let mut updates = Vec::new();
     if let Some((count, rest)) = bytes.split_at_checked(2) {
         bytes = rest;
-        // Each takes bytes of a datagram that is itself bounded: the loop ends by error.
+        // The count is untrusted, but each update consumes bytes of a size-limited datagram, so an inflated
+        // count ends in an error.
         for _ in 0..u16::from_be_bytes([count[0], count[1]]) {
-            let member = member(&take(&mut bytes)?)?;
-            rumours.push(Rumour { about: *member.id(), state: member.state() });
+            let member = member_from_wire(&read_item(&mut bytes)?)?;
+            updates.push(MemberUpdate { subject: *member.id(), state: member.state() });
         }
     }
-    if bytes.is_empty() { Ok((header, rumours)) } else { Err(CodecError::Trailing) }
+    if bytes.is_empty() { Ok((header, updates)) } else { Err(CodecError::TrailingBytes) }
 }
 
-/// The header alone, as a datagram without rumours.
-pub(super) fn header_only(header: &Header<Identity>) -> Vec<u8> {
-    orbweave_model::wire::encode(&WireHeader::of(header))
+/// Encodes a datagram that has only the header and no member updates.
+pub(super) fn encode_header_only(header: &Header<Identity>) -> Vec<u8> {
+    orbweave_model::wire::encode(&WireHeader::from_header(header))
 }
 
 impl foca::Codec<Identity> for Codec {
     type Error = CodecError;
 
     fn encode_header(&mut self, header: &Header<Identity>, buf: impl BufMut) -> Result<(), CodecError> {
-        put(&WireHeader::of(header), buf)
+        write_item(&WireHeader::from_header(header), buf)
     }
 
     fn decode_header(&mut self, mut buf: impl Buf) -> Result<Header<Identity>, CodecError> {
         let mut bytes = buf.chunk();
         let before = bytes.len();
-        let header = take::<WireHeader>(&mut bytes)?.header()?;
-        let taken = before - bytes.len();
-        buf.advance(taken);
+        let header = read_item::<WireHeader>(&mut bytes)?.into_header()?;
+        let consumed = before - bytes.len();
+        buf.advance(consumed);
         Ok(header)
     }
 
@@ -188,15 +189,15 @@ impl foca::Codec<Identity> for Codec {
             State::Suspect => 1,
             State::Down => 2,
         };
-        put(&WireMember { id: *member.id(), incarnation: member.incarnation(), state }, buf)
+        write_item(&WireMember { id: *member.id(), incarnation: member.incarnation(), state }, buf)
     }
 
     fn decode_member(&mut self, mut buf: impl Buf) -> Result<Member<Identity>, CodecError> {
         let mut bytes = buf.chunk();
         let before = bytes.len();
-        let member = member(&take(&mut bytes)?)?;
-        let taken = before - bytes.len();
-        buf.advance(taken);
+        let member = member_from_wire(&read_item(&mut bytes)?)?;
+        let consumed = before - bytes.len();
+        buf.advance(consumed);
         Ok(member)
     }
 }

@@ -1,8 +1,8 @@
 //! Peers that are provably alive although this node has no usable link to them.
 //!
-//! The proof is a response that the peer signed and other members passed on, so it is the peer's own
-//! statement and not a rumour. While it holds, the peer is reported as a suspect that counts as alive,
-//! whatever its status. Only peers that were heard directly are on the ring of watchers.
+//! The proof is a response that the peer signed and other members forwarded, so it is the peer's own
+//! statement and not gossip. While the proof is valid, the peer is reported as a suspect that counts as
+//! alive, regardless of its status. Only peers that were seen directly are on the ring of watchers.
 
 use super::identity::Identity;
 use super::peer::Status;
@@ -10,109 +10,114 @@ use super::{DownCause, Event, Membership};
 use orbweave_model::{Mono, NodeId};
 use std::time::Duration;
 
-/// How long one proof holds. Proofs arrive every two seconds, so one may be lost.
-const PROOF_HOLDS: Duration = Duration::from_secs(5);
+/// Validity period of a liveness proof. Proofs arrive every two seconds, so one may be lost.
+const PROOF_TTL: Duration = Duration::from_secs(5);
 
 impl Membership {
-    /// Records a proof that a peer is alive and has no usable link. For five seconds the peer counts as
-    /// alive and is not judged. Unknown peers and peers that left are ignored.
+    /// Records a proof that a peer without a usable link is alive. For five seconds the peer counts as alive
+    /// and cannot be declared down. Unknown peers and peers that left are ignored.
     #[doc(hidden)]
-    pub fn heard_indirectly(&mut self, now: Mono, node: NodeId) {
-        if self.left || self.peers.get(&node).is_none_or(|peer| peer.status == Status::Left) {
+    pub fn mark_seen_indirectly(&mut self, now: Mono, node: NodeId) {
+        if self.has_left || self.peers.get(&node).is_none_or(|peer| peer.status == Status::Left) {
             return;
         }
-        self.wake_up(now);
+        self.advance_time(now);
         let (now, me, window) = (self.now, self.me, self.timing.verdict_window);
-        let before = self.indirect.insert(node, Some(now + PROOF_HOLDS));
-        self.rejudge |= before.flatten().is_none();
+        let before = self.indirect_proofs.insert(node, Some(now + PROOF_TTL));
+        self.needs_evaluation |= before.flatten().is_none();
         let Some(peer) = self.peers.get_mut(&node) else { return };
         let (generation, is_member) = (peer.generation, peer.is_alive());
-        let was_accused = peer.verdicts.spoke(me, now, window);
-        let is_reported = is_member && std::mem::replace(&mut peer.told_suspect, true);
+        let had_sent_verdict = peer.verdicts.has_recent_from(me, now, window);
+        let is_reported = is_member && std::mem::replace(&mut peer.suspect_reported, true);
         // Verdicts older than the proof are wrong.
         peer.verdicts.clear();
-        peer.claims.clear();
-        if was_accused {
+        peer.down_reports.clear();
+        if had_sent_verdict {
             self.retract_verdict(Identity { node, generation });
         }
         if before.is_none() {
             if is_member {
                 // A response to this probe shows that the link works again.
-                self.begin_round(node);
+                self.start_probe_round(node);
             } else {
-                self.tell(Event::Up { node, generation, came: true });
+                self.emit_event(Event::Up { node, generation, came: true });
             }
             if !is_reported {
-                self.tell(Event::Suspect { node });
+                self.emit_event(Event::Suspect { node });
             }
         }
-        self.settle();
+        self.process_pending();
     }
 
-    /// Whether a peer counts as alive by a proof from [`heard_indirectly`](Self::heard_indirectly).
+    /// Returns whether a peer counts as alive through a proof passed to
+    /// [`mark_seen_indirectly`](Self::mark_seen_indirectly).
     #[doc(hidden)]
-    pub fn is_heard_indirectly(&self, node: NodeId) -> bool {
-        self.indirect.contains_key(&node)
+    pub fn is_seen_indirectly(&self, node: NodeId) -> bool {
+        self.indirect_proofs.contains_key(&node)
     }
 
-    /// Whether any peer is [heard indirectly](Self::is_heard_indirectly).
+    /// Returns whether any peer is [seen indirectly](Self::is_seen_indirectly).
     #[doc(hidden)]
-    pub fn hears_any_indirectly(&self) -> bool {
-        !self.indirect.is_empty()
+    pub fn is_any_seen_indirectly(&self) -> bool {
+        !self.indirect_proofs.is_empty()
     }
 
-    /// Whether a peer counts as alive only because of such a proof: nothing should be routed to it.
+    /// Returns whether a peer counts as alive only because of a liveness proof. No traffic should be routed
+    /// to such a peer.
     #[doc(hidden)]
     pub fn is_unreachable(&self, node: NodeId) -> bool {
-        self.is_heard_indirectly(node)
+        self.is_seen_indirectly(node)
             && self.peers.get(&node).is_some_and(|peer| !peer.is_alive() || peer.missing_since.is_some())
     }
 
-    pub(super) fn has_proof(&self, node: NodeId) -> bool {
-        self.indirect.get(&node).is_some_and(Option::is_some)
+    pub(super) fn has_valid_proof(&self, node: NodeId) -> bool {
+        self.indirect_proofs.get(&node).is_some_and(Option::is_some)
     }
 
-    /// Whether a peer that was only heard indirectly has fallen silent, and is yet to be declared down.
-    pub(super) fn has_lapsed(&self, node: NodeId) -> bool {
-        self.indirect.get(&node).is_some_and(Option::is_none)
+    /// Returns whether the proof of a peer that was only seen indirectly has expired, and the peer has yet to
+    /// be declared down.
+    pub(super) fn has_expired_proof(&self, node: NodeId) -> bool {
+        self.indirect_proofs.get(&node).is_some_and(Option::is_none)
     }
 
     pub(super) fn next_proof_expiry(&self) -> Option<Mono> {
-        self.indirect.values().flatten().min().copied()
+        self.indirect_proofs.values().flatten().min().copied()
     }
 
-    /// A member whose proof expired is judged like any other again. Any other peer is lost.
+    /// Expires liveness proofs. A live member returns to normal failure detection; any other peer counts as
+    /// lost.
     pub(super) fn expire_proofs(&mut self) {
         let now = self.now;
-        // Judging may have been on hold when a proof lapsed.
-        self.rejudge |= self.indirect.values().any(Option::is_none);
-        let expired = self.indirect.iter().filter(|(_, until)| until.is_some_and(|until| until <= now));
+        // Evaluation may have been paused when an earlier proof expired.
+        self.needs_evaluation |= self.indirect_proofs.values().any(Option::is_none);
+        let expired =
+            self.indirect_proofs.iter().filter(|(_, until)| until.is_some_and(|until| until <= now));
         for node in expired.map(|(node, _)| *node).collect::<Vec<_>>() {
-            self.rejudge = true;
+            self.needs_evaluation = true;
             let Some(peer) = self.peers.get_mut(&node).filter(|peer| peer.is_alive()) else {
-                self.indirect.insert(node, None);
+                self.indirect_proofs.insert(node, None);
                 continue;
             };
-            self.indirect.remove(&node);
+            self.indirect_proofs.remove(&node);
             if !peer.is_suspect() {
-                peer.told_suspect = false;
+                peer.suspect_reported = false;
                 let generation = peer.generation;
-                self.tell(Event::Up { node, generation, came: false });
+                self.emit_event(Event::Up { node, generation, came: false });
             }
         }
     }
 
-    /// Declares the peers down whose proofs lapsed.
-    pub(super) fn declare_lapsed_down(&mut self) {
-        let lapsed: Vec<_> = self.indirect.extract_if(.., |_, until| until.is_none()).collect();
-        for (node, _) in lapsed {
+    /// Declares down all peers whose liveness proofs have expired.
+    pub(super) fn declare_expired_down(&mut self) {
+        let expired: Vec<_> = self.indirect_proofs.extract_if(.., |_, until| until.is_none()).collect();
+        for (node, _) in expired {
             let Some(peer) = self.peers.get_mut(&node) else { continue };
-            peer.clear_doubts();
+            peer.clear_suspicion();
             (peer.status, peer.next_probe, peer.down_at) = (Status::Down, None, Some(self.now));
             let generation = peer.generation;
             self.next_down_probe = self.next_down_probe.max(self.now + self.timing.announce_min);
-            self.touched.push(node);
-            self.tell(Event::Down { node, generation, cause: DownCause::Swim });
+            self.dirty_peers.push(node);
+            self.emit_event(Event::Down { node, generation, cause: DownCause::Swim });
         }
     }
 }

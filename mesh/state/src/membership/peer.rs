@@ -1,74 +1,78 @@
-//! What this node knows of one other.
+//! Per-peer membership state.
 
 use orbweave_model::{Mono, NodeId};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Verdicts, and claims of others, that are kept about one node.
-const VOICES_MAX: usize = 8;
+/// Maximum number of verdicts, and of down reports, stored per peer.
+const REPORTS_MAX: usize = 8;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Status {
-    /// Known by a record or an announce; never heard in this generation.
+    /// Known from a record or an announcement, but not yet seen in this generation.
     Candidate,
     Alive,
     Down,
     Left,
 }
 
-/// One probe and its repetitions.
+/// A probe and its retries.
 #[derive(Debug, Clone)]
-pub(super) struct Round {
-    /// The nonce of the first; the others count up from it.
+pub(super) struct ProbeRound {
+    /// Nonce of the first probe. Each retry increments it.
     pub nonce: u32,
-    /// When each was sent.
-    pub sent: Vec<Mono>,
+    /// Send time of each probe.
+    pub sent_at: Vec<Mono>,
     pub deadline: Mono,
 }
 
-impl Round {
-    /// When the probe with this nonce was sent, and whether it was the last.
-    pub(super) fn sent_with(&self, nonce: u32) -> Option<(Mono, bool)> {
+impl ProbeRound {
+    /// Returns when the probe with this nonce was sent, and whether it was the latest one.
+    pub(super) fn find_probe(&self, nonce: u32) -> Option<(Mono, bool)> {
         let index = usize::try_from(nonce.wrapping_sub(self.nonce)).ok()?;
-        Some((*self.sent.get(index)?, index + 1 == self.sent.len()))
+        Some((*self.sent_at.get(index)?, index + 1 == self.sent_at.len()))
     }
 }
 
-/// Who said something, and when last. Of most nodes nobody says anything.
+/// The members that sent a report about a peer, each with the time of its latest report. Empty for most
+/// peers.
 #[derive(Debug, Clone, Default)]
-#[expect(clippy::box_collection, reason = "an empty map takes three times as much, twice for each peer")]
-pub(super) struct Voices(Option<Box<BTreeMap<NodeId, Mono>>>);
+#[expect(
+    clippy::box_collection,
+    reason = "an empty map is three times as large as a box, and each peer has two"
+)]
+pub(super) struct PeerReports(Option<Box<BTreeMap<NodeId, Mono>>>);
 
-impl Voices {
-    pub(super) fn note(&mut self, from: NodeId, now: Mono) {
-        let voices = self.0.get_or_insert_default();
-        if voices.len() >= VOICES_MAX
-            && !voices.contains_key(&from)
-            && let Some(oldest) = voices.iter().min_by_key(|(_, at)| **at).map(|(node, _)| *node)
+impl PeerReports {
+    pub(super) fn record(&mut self, from: NodeId, now: Mono) {
+        let reports = self.0.get_or_insert_default();
+        if reports.len() >= REPORTS_MAX
+            && !reports.contains_key(&from)
+            && let Some(oldest) = reports.iter().min_by_key(|(_, at)| **at).map(|(node, _)| *node)
         {
-            voices.remove(&oldest);
+            reports.remove(&oldest);
         }
-        voices.insert(from, now);
+        reports.insert(from, now);
     }
 
-    pub(super) fn spoke(&self, from: NodeId, now: Mono, window: Duration) -> bool {
-        self.0.as_ref().and_then(|voices| voices.get(&from)).is_some_and(|at| now.since(*at) <= window)
+    pub(super) fn has_recent_from(&self, from: NodeId, now: Mono, window: Duration) -> bool {
+        self.0.as_ref().and_then(|reports| reports.get(&from)).is_some_and(|at| now.since(*at) <= window)
     }
 
-    pub(super) fn fresh(&self, now: Mono, window: Duration) -> impl Iterator<Item = NodeId> {
-        let voices = self.0.iter().flat_map(|voices| voices.iter());
-        voices.filter(move |(_, at)| now.since(**at) <= window).map(|(node, _)| *node)
+    pub(super) fn recent_senders(&self, now: Mono, window: Duration) -> impl Iterator<Item = NodeId> {
+        let reports = self.0.iter().flat_map(|reports| reports.iter());
+        reports.filter(move |(_, at)| now.since(**at) <= window).map(|(node, _)| *node)
     }
 
-    pub(super) fn keep_only(&mut self, voice: NodeId) {
-        if let Some(voices) = &mut self.0 {
-            voices.retain(|from, _| *from == voice);
+    pub(super) fn keep_only(&mut self, sender: NodeId) {
+        if let Some(reports) = &mut self.0 {
+            reports.retain(|from, _| *from == sender);
         }
     }
 
     pub(super) fn withdraw(&mut self, from: NodeId) {
-        if let Some(voices) = &mut self.0 {
-            voices.remove(&from);
+        if let Some(reports) = &mut self.0 {
+            reports.remove(&from);
         }
     }
 
@@ -84,36 +88,36 @@ impl Voices {
 #[derive(Debug, Clone)]
 pub(super) struct Peer {
     pub status: Status,
-    /// The generation in which we met it, or expect it.
+    /// The generation in which the peer was seen or is expected.
     pub generation: u64,
-    /// The highest that its signed record names.
-    pub signed: u64,
-    /// Announce to it until it is a member.
-    pub announce: bool,
+    /// The highest generation in the peer's signed record.
+    pub signed_generation: u64,
+    /// Whether to keep sending announcements until the peer becomes a member.
+    pub should_announce: bool,
     pub backoff: Duration,
-    pub watched: bool,
-    pub heard_at: Option<Mono>,
+    pub is_watched: bool,
+    pub last_seen: Option<Mono>,
     pub rtt: Option<Duration>,
     pub next_probe: Option<Mono>,
-    /// Boxed, as all that most peers have nothing of.
-    pub round: Option<Box<Round>>,
-    /// It answered none of a whole round.
+    /// The probe round in progress. Boxed, like the other fields that are empty for most peers.
+    pub round: Option<Box<ProbeRound>>,
+    /// When the peer first failed to respond to a whole probe round.
     pub missing_since: Option<Mono>,
-    /// The owner was told that it is suspect.
-    pub told_suspect: bool,
-    /// SWIM suspects it, at this incarnation.
-    pub suspected: Option<u16>,
-    pub verdicts: Voices,
-    /// Members that say they hold it for dead.
-    pub claims: Voices,
+    /// Whether `Event::Suspect` has been emitted for the peer.
+    pub suspect_reported: bool,
+    /// The incarnation at which SWIM suspects the peer, if it does.
+    pub suspected_incarnation: Option<u16>,
+    pub verdicts: PeerReports,
+    /// Members that report the peer as down.
+    pub down_reports: PeerReports,
     pub down_at: Option<Mono>,
-    pub buried_at: Option<Mono>,
-    /// When its word made us renew ourselves.
-    pub accused_at: Option<Mono>,
+    pub down_notice_sent_at: Option<Mono>,
+    /// When a down notice from this peer last made this node renew its generation.
+    pub caused_renewal_at: Option<Mono>,
     pub load: Option<Box<(Vec<u8>, Mono)>>,
-    /// Which of our load figures it was told last, and when.
-    pub load_told: Option<Box<(u64, Mono)>>,
-    pub wake: Option<Mono>,
+    /// Version and send time of the last load report sent to the peer.
+    pub last_load_sent: Option<Box<(u64, Mono)>>,
+    pub timer_at: Option<Mono>,
 }
 
 impl Peer {
@@ -121,25 +125,25 @@ impl Peer {
         Self {
             status: Status::Candidate,
             generation,
-            signed: generation,
-            announce: false,
+            signed_generation: generation,
+            should_announce: false,
             backoff,
-            watched: false,
-            heard_at: None,
+            is_watched: false,
+            last_seen: None,
             rtt: None,
             next_probe: None,
             round: None,
             missing_since: None,
-            told_suspect: false,
-            suspected: None,
-            verdicts: Voices::default(),
-            claims: Voices::default(),
+            suspect_reported: false,
+            suspected_incarnation: None,
+            verdicts: PeerReports::default(),
+            down_reports: PeerReports::default(),
             down_at: None,
-            buried_at: None,
-            accused_at: None,
+            down_notice_sent_at: None,
+            caused_renewal_at: None,
             load: None,
-            load_told: None,
-            wake: None,
+            last_load_sent: None,
+            timer_at: None,
         }
     }
 
@@ -148,21 +152,22 @@ impl Peer {
     }
 
     pub(super) fn is_suspect(&self) -> bool {
-        self.missing_since.is_some() || self.suspected.is_some()
+        self.missing_since.is_some() || self.suspected_incarnation.is_some()
     }
 
-    /// Ends every doubt about it, one way or the other.
-    pub(super) fn clear_doubts(&mut self) {
+    /// Clears the probe round and all suspicion, verdicts and reports, once the peer is known to be alive or
+    /// gone.
+    pub(super) fn clear_suspicion(&mut self) {
         self.round = None;
         self.missing_since = None;
-        self.told_suspect = false;
-        self.suspected = None;
+        self.suspect_reported = false;
+        self.suspected_incarnation = None;
         self.verdicts.clear();
-        self.claims.clear();
+        self.down_reports.clear();
     }
 
-    /// The next moment at which something is due for it.
-    pub(super) fn due(&self) -> Option<Mono> {
+    /// Returns when the peer's next probe or probe timeout is due.
+    pub(super) fn next_deadline(&self) -> Option<Mono> {
         match &self.round {
             Some(round) => Some(round.deadline),
             None => self.next_probe,

@@ -1,6 +1,6 @@
-//! What arrives, and what it proves.
+//! Handling of incoming membership datagrams.
 
-use super::identity::{Identity, Rumour, read};
+use super::identity::{Identity, MemberUpdate, decode_datagram};
 use super::peer::{Peer, Status};
 use super::wire::{Frame, Verdict};
 use super::{DatagramError, Event, Membership};
@@ -9,244 +9,248 @@ use orbweave_model::wire::WireError;
 use orbweave_model::{Mono, NodeId};
 use std::time::Duration;
 
-/// How far one notice of burial can raise our generation. They count up by one with each start, and
-/// members that lie again and again must not use them up.
+/// Maximum amount by which one down notice can raise this node's generation. Generations increase by one per
+/// start, and malicious members must not be able to exhaust them.
 const GENERATIONS_AHEAD_MAX: u64 = 1_024;
-/// What a node sent before it left arrives within this.
-const LEAVES_WITHIN: Duration = Duration::from_secs(10);
+/// Time within which datagrams sent before a node left are assumed to arrive.
+const LEAVE_GRACE_PERIOD: Duration = Duration::from_secs(10);
 
-/// What a sender is to us once we read its generation.
+/// The status of a datagram's sender, based on its generation.
 #[derive(PartialEq, Eq)]
-enum Contact {
+enum SenderStatus {
     /// A live member.
     Live,
-    /// Held for dead, or of a life that is over: it is told, and not listened to.
-    Over,
+    /// The sender's generation is down, has left or was superseded. The sender is notified, and its datagram
+    /// is ignored.
+    Stale,
 }
 
 impl Membership {
-    /// Takes a datagram that the link authenticated as coming from that node.
+    /// Handles a datagram that the link authenticated as coming from `from`.
     pub fn handle_datagram(&mut self, now: Mono, from: NodeId, bytes: &[u8]) -> Result<(), DatagramError> {
-        if self.left {
+        if self.has_left {
             return Ok(());
         }
-        self.wake_up(now);
+        self.advance_time(now);
         if from == self.me {
             return Err(DatagramError::Forged { from });
         }
         if self.forgotten.contains(&from) {
             return Err(DatagramError::Forgotten { from });
         }
-        let result = Frame::decode(bytes).and_then(|frame| self.take_frame(from, frame));
-        self.settle();
+        let result = Frame::decode(bytes).and_then(|frame| self.handle_frame(from, frame));
+        self.process_pending();
         result
     }
 
-    fn take_frame(&mut self, from: NodeId, frame: Frame<'_>) -> Result<(), DatagramError> {
+    fn handle_frame(&mut self, from: NodeId, frame: Frame<'_>) -> Result<(), DatagramError> {
         match frame {
-            Frame::Swim(body) => self.take_swim(from, body)?,
+            Frame::Swim(body) => self.handle_swim_datagram(from, body)?,
             Frame::Probe(probe) => {
-                if self.contact(from, probe.generation)? == Contact::Live {
-                    self.heard(from, false);
-                    self.take_load(from, probe.load);
-                    let answer = self.probe(from, probe.nonce);
-                    self.send(from, Frame::Ack(answer).encode());
+                if self.register_sender(from, probe.generation)? == SenderStatus::Live {
+                    self.mark_seen(from, false);
+                    self.store_load_report(from, probe.load);
+                    let response = self.build_probe(from, probe.nonce);
+                    self.send(from, Frame::Ack(response).encode());
                 }
             }
-            Frame::Ack(answer) => {
-                if self.contact(from, answer.generation)? == Contact::Live {
-                    let measured = self.measure(from, answer.nonce);
-                    self.heard(from, measured);
-                    self.take_load(from, answer.load);
+            Frame::Ack(response) => {
+                if self.register_sender(from, response.generation)? == SenderStatus::Live {
+                    let measured = self.record_rtt_sample(from, response.nonce);
+                    self.mark_seen(from, measured);
+                    self.store_load_report(from, response.load);
                 }
             }
-            Frame::Verdict(Verdict { generation, about }) => {
-                if self.contact(from, generation)? == Contact::Live {
-                    self.heard(from, false);
-                    self.take_verdict(from, about);
+            Frame::Verdict(Verdict { generation, subject }) => {
+                if self.register_sender(from, generation)? == SenderStatus::Live {
+                    self.mark_seen(from, false);
+                    self.handle_verdict(from, subject);
                 }
             }
-            Frame::Retraction(Verdict { generation, about }) => {
-                if self.contact(from, generation)? == Contact::Live {
-                    self.heard(from, false);
-                    if let Some(peer) = self.peers.get_mut(&about.node) {
+            Frame::Retraction(Verdict { generation, subject }) => {
+                if self.register_sender(from, generation)? == SenderStatus::Live {
+                    self.mark_seen(from, false);
+                    if let Some(peer) = self.peers.get_mut(&subject.node) {
                         peer.verdicts.withdraw(from);
-                        peer.claims.withdraw(from);
+                        peer.down_reports.withdraw(from);
                     }
                 }
             }
-            Frame::Buried(notice) => {
-                // Counts even from one that is down here: after a partition both sides say so.
-                let contact = self.contact(from, notice.generation)?;
-                if contact == Contact::Live {
-                    self.heard(from, false);
+            Frame::DownNotice(notice) => {
+                // Accept the notice even from a peer that is down: after a partition, each side considers the
+                // other down.
+                let sender_status = self.register_sender(from, notice.generation)?;
+                if sender_status == SenderStatus::Live {
+                    self.mark_seen(from, false);
                 }
-                self.accused(from, notice.buried, notice.known);
+                self.handle_down_notice(from, notice.down_generation, notice.highest_generation);
             }
             Frame::Leave(notice) => {
-                if self.contact(from, notice.generation)? == Contact::Live {
-                    self.gone(from);
+                if self.register_sender(from, notice.generation)? == SenderStatus::Live {
+                    self.handle_leave(from);
                 }
             }
         }
         Ok(())
     }
 
-    fn take_swim(&mut self, from: NodeId, body: &[u8]) -> Result<(), DatagramError> {
-        let (header, rumours) =
-            read(body).map_err(|e| WireError::Malformed { what: "a SWIM datagram", why: e.to_string() })?;
+    fn handle_swim_datagram(&mut self, from: NodeId, body: &[u8]) -> Result<(), DatagramError> {
+        let (header, updates) = decode_datagram(body)
+            .map_err(|e| WireError::Malformed { what: "a SWIM datagram", why: e.to_string() })?;
         if header.src.node != from || header.dst.node != self.me {
             return Err(DatagramError::Forged { from });
         }
-        let contact = self.contact(from, header.src.generation)?;
+        let sender_status = self.register_sender(from, header.src.generation)?;
         if header.message == Message::TurnUndead {
-            self.accused(from, header.dst.generation, None);
+            self.handle_down_notice(from, header.dst.generation, None);
             return Ok(());
         }
-        if contact == Contact::Over {
+        if sender_status == SenderStatus::Stale {
             return Ok(());
         }
-        self.heard(from, false);
-        // Nobody can use us to send to someone that is no member.
-        let third = match &header.message {
+        self.mark_seen(from, false);
+        // Do not let a peer use this node to send to a non-member.
+        let third_party = match &header.message {
             Message::PingReq { target, .. } | Message::IndirectAck { target, .. } => Some(*target),
             Message::IndirectPing { origin, .. } | Message::ForwardedAck { origin, .. } => Some(*origin),
             _ => None,
         };
-        if third.is_none_or(|id| self.peers.get(&id.node).is_some_and(Peer::is_alive)) {
+        if third_party.is_none_or(|id| self.peers.get(&id.node).is_some_and(Peer::is_alive)) {
             self.swim.receive(&header).map_err(|e| DatagramError::Swim { from, why: e.to_string() })?;
         }
-        for rumour in rumours {
-            self.take_rumour(from, &rumour);
+        for update in updates {
+            self.handle_member_update(from, &update);
         }
         Ok(())
     }
 
-    /// What one member says of another only makes us look for ourselves.
-    fn take_rumour(&mut self, from: NodeId, rumour: &Rumour) {
-        let Identity { node, generation } = rumour.about;
+    /// Handles gossip about a member. The report is not trusted alone, but triggers a probe.
+    fn handle_member_update(&mut self, from: NodeId, update: &MemberUpdate) {
+        let Identity { node, generation } = update.subject;
         if node == self.me {
-            if rumour.state == State::Down {
-                self.accused(from, generation, None);
+            if update.state == State::Down {
+                self.handle_down_notice(from, generation, None);
             }
             return;
         }
         let now = self.now;
         let Some(peer) = self.peers.get_mut(&node) else { return };
-        match (peer.status, rumour.state) {
+        match (peer.status, update.state) {
             (Status::Candidate, State::Alive | State::Suspect) => {
-                // Word of a node that we know by its record: seek it now, unless that was just done.
-                let last = peer.round.as_ref().and_then(|round| round.sent.last());
+                // The node is known from its record, so probe it now unless it was just probed.
+                let last = peer.round.as_ref().and_then(|round| round.sent_at.last());
                 if last.is_none_or(|at| now.since(*at) >= self.timing.announce_min) {
                     (peer.round, peer.next_probe) = (None, Some(now));
-                    self.touched.push(node);
+                    self.dirty_peers.push(node);
                 }
             }
             (Status::Alive, State::Suspect | State::Down)
                 if generation == peer.generation && from != node =>
             {
-                let recent = self.timing.veto_span(peer.rtt);
-                if peer.heard_at.is_some_and(|at| now.since(at) < recent) {
+                let recent = self.timing.veto_window(peer.rtt);
+                if peer.last_seen.is_some_and(|at| now.since(at) < recent) {
                     return;
                 }
-                if rumour.state == State::Down {
-                    peer.claims.note(from, now);
-                    self.rejudge = true;
+                if update.state == State::Down {
+                    peer.down_reports.record(from, now);
+                    self.needs_evaluation = true;
                 }
-                self.begin_round(node);
+                self.start_probe_round(node);
             }
             _ => {}
         }
     }
 
-    /// A sender names its own generation: the link vouches for it.
-    fn contact(&mut self, from: NodeId, generation: u64) -> Result<Contact, DatagramError> {
-        if !self.make_room(from) {
+    /// Updates the sender's membership from the generation that it reports, which the link authenticates.
+    fn register_sender(&mut self, from: NodeId, generation: u64) -> Result<SenderStatus, DatagramError> {
+        if !self.ensure_capacity_for(from) {
             return Err(DatagramError::Full { from });
         }
         let (backoff, now) = (self.timing.announce_min, self.now);
         let peer = self.peers.entry(from).or_insert_with(|| Peer::candidate(generation, backoff));
-        if generation < peer.generation.max(peer.signed) {
-            self.bury(from, generation);
-            return Ok(Contact::Over);
+        if generation < peer.generation.max(peer.signed_generation) {
+            self.send_down_notice(from, generation);
+            return Ok(SenderStatus::Stale);
         }
         if generation == peer.generation {
             match peer.status {
-                Status::Alive => return Ok(Contact::Live),
+                Status::Alive => return Ok(SenderStatus::Live),
                 Status::Down => {
-                    self.bury(from, generation);
-                    return Ok(Contact::Over);
+                    self.send_down_notice(from, generation);
+                    return Ok(SenderStatus::Stale);
                 }
-                // What it sent before it left may still arrive. Later it is another life, which took the
-                // same generation since the disk refused the one before.
+                // Datagrams sent before the peer left may still arrive. Later ones come from a restarted
+                // process that reused the generation because it could not be persisted.
                 Status::Left => {
-                    if peer.down_at.is_some_and(|at| now.since(at) > LEAVES_WITHIN) {
-                        self.bury(from, generation);
+                    if peer.down_at.is_some_and(|at| now.since(at) > LEAVE_GRACE_PERIOD) {
+                        self.send_down_notice(from, generation);
                     }
-                    return Ok(Contact::Over);
+                    return Ok(SenderStatus::Stale);
                 }
                 Status::Candidate => {}
             }
         }
         let old = std::mem::replace(&mut peer.generation, generation);
         let came = !peer.is_alive();
-        let back = !came && old != generation;
-        // The probe that this answers may still be measured.
+        let is_restart = !came && old != generation;
+        // Keep the round, so that a response to its probe still yields a round-trip sample.
         let mut round = peer.round.take();
         if let Some(round) = &mut round {
             round.deadline = round.deadline.min(self.now + self.timing.timeout_unmeasured);
         }
-        peer.clear_doubts();
+        peer.clear_suspicion();
         peer.round = round;
-        (peer.status, peer.down_at, peer.announce) = (Status::Alive, None, false);
-        (peer.next_probe, peer.load, peer.load_told) = (None, None, None);
-        if peer.watched || back {
+        (peer.status, peer.down_at, peer.should_announce) = (Status::Alive, None, false);
+        (peer.next_probe, peer.load, peer.last_load_sent) = (None, None, None);
+        if peer.is_watched || is_restart {
             peer.next_probe = Some(self.now);
         }
-        self.indirect.remove(&from);
+        self.indirect_proofs.remove(&from);
         self.ring.insert(from);
-        self.swim.note(Identity { node: from, generation }, 0, State::Alive);
-        self.tell(Event::Up { node: from, generation, came });
-        self.touched.push(from);
-        self.retarget();
-        Ok(Contact::Live)
+        self.swim.set_member_state(Identity { node: from, generation }, 0, State::Alive);
+        self.emit_event(Event::Up { node: from, generation, came });
+        self.dirty_peers.push(from);
+        self.update_watch_sets();
+        Ok(SenderStatus::Live)
     }
 
-    /// A live member was heard: it ends every doubt about it here.
-    fn heard(&mut self, node: NodeId, measured: bool) {
+    /// Records contact with a live member, and clears all local suspicion of it.
+    fn mark_seen(&mut self, node: NodeId, is_probe_response: bool) {
         let now = self.now;
         let Some(peer) = self.peers.get_mut(&node) else { return };
-        let (was_suspect, suspected, generation) = (peer.told_suspect, peer.suspected, peer.generation);
-        let accused = peer.verdicts.spoke(self.me, now, self.timing.verdict_window);
+        let (was_suspect, suspected, generation) =
+            (peer.suspect_reported, peer.suspected_incarnation, peer.generation);
+        let had_sent_verdict = peer.verdicts.has_recent_from(self.me, now, self.timing.verdict_window);
         // Only a response to a probe shows that the link works in both directions.
-        let was_indirect = measured && self.indirect.remove(&node).is_some();
-        let is_indirect = self.indirect.contains_key(&node);
-        // Until a round trip is known, only an answer will do: timeouts come from it.
-        if measured || (peer.rtt.is_some() && !is_indirect) {
-            peer.next_probe = peer.watched.then_some(now + self.timing.watch(peer.rtt).patience);
-            peer.clear_doubts();
+        let was_indirect = is_probe_response && self.indirect_proofs.remove(&node).is_some();
+        let is_indirect = self.indirect_proofs.contains_key(&node);
+        // Until the round-trip time is known, only a response ends the round, because timeouts depend on that
+        // sample.
+        if is_probe_response || (peer.rtt.is_some() && !is_indirect) {
+            peer.next_probe = peer.is_watched.then_some(now + self.timing.watch_timing(peer.rtt).patience);
+            peer.clear_suspicion();
         } else {
             let round = peer.round.take();
-            peer.clear_doubts();
+            peer.clear_suspicion();
             peer.round = round;
         }
-        peer.heard_at = Some(now);
-        self.touched.push(node);
+        peer.last_seen = Some(now);
+        self.dirty_peers.push(node);
         if let Some(incarnation) = suspected {
-            self.refute(Identity { node, generation }, incarnation);
+            self.refute_suspicion(Identity { node, generation }, incarnation);
         }
         if is_indirect {
-            self.begin_round(node);
+            self.start_probe_round(node);
         } else if was_suspect || was_indirect {
-            self.tell(Event::Up { node, generation, came: false });
+            self.emit_event(Event::Up { node, generation, came: false });
         }
-        if accused {
+        if had_sent_verdict {
             self.retract_verdict(Identity { node, generation });
         }
-        self.seen_again(node);
+        self.update_doubt_on_contact(node);
     }
 
-    fn take_load(&mut self, from: NodeId, load: Option<Vec<u8>>) {
+    fn store_load_report(&mut self, from: NodeId, load: Option<Vec<u8>>) {
         if let Some(load) = load
             && let Some(peer) = self.peers.get_mut(&from)
         {
@@ -254,77 +258,79 @@ impl Membership {
         }
     }
 
-    /// A watcher's own verdict; nobody relays one.
-    fn take_verdict(&mut self, from: NodeId, about: Identity) {
+    /// Handles a verdict. Verdicts come directly from a watcher and are never relayed.
+    fn handle_verdict(&mut self, from: NodeId, subject: Identity) {
         let now = self.now;
-        let Some(peer) = self.peers.get_mut(&about.node) else { return };
-        if !peer.is_alive() || peer.generation != about.generation || from == about.node {
+        let Some(peer) = self.peers.get_mut(&subject.node) else { return };
+        if !peer.is_alive() || peer.generation != subject.generation || from == subject.node {
             return;
         }
-        let veto = self.timing.veto_span(peer.rtt);
-        if peer.heard_at.is_some_and(|at| now.since(at) < veto) {
-            // We heard it when the watcher did not. Look, and remember what was said.
-            peer.claims.note(from, now);
-            self.begin_round(about.node);
+        let veto = self.timing.veto_window(peer.rtt);
+        if peer.last_seen.is_some_and(|at| now.since(at) < veto) {
+            // This node saw the peer while the watcher did not. Record the report and probe the peer.
+            peer.down_reports.record(from, now);
+            self.start_probe_round(subject.node);
         } else {
-            peer.verdicts.note(from, now);
-            self.rejudge = true;
+            peer.verdicts.record(from, now);
+            self.needs_evaluation = true;
         }
     }
 
-    fn gone(&mut self, node: NodeId) {
+    fn handle_leave(&mut self, node: NodeId) {
         let Some(peer) = self.peers.get_mut(&node) else { return };
-        peer.clear_doubts();
+        peer.clear_suspicion();
         (peer.status, peer.next_probe, peer.down_at) = (Status::Left, None, Some(self.now));
         let generation = peer.generation;
         self.doubt.forget(node);
-        self.indirect.remove(&node);
+        self.indirect_proofs.remove(&node);
         self.ring.remove(node);
-        self.swim.note(Identity { node, generation }, 0, State::Down);
-        self.touched.push(node);
-        self.tell(Event::Left { node });
-        self.retarget();
+        self.swim.set_member_state(Identity { node, generation }, 0, State::Down);
+        self.dirty_peers.push(node);
+        self.emit_event(Event::Left { node });
+        self.update_watch_sets();
     }
 
-    /// Somebody holds a generation of ours for dead. That cannot be refuted, only
-    /// outlived: we take the next. A liar can make us do so, but seldom.
+    /// Handles a report that a generation of this node is down. The report cannot be refuted, so the node
+    /// moves to a new generation. Renewals are rate-limited, because a malicious member can trigger them.
     ///
-    /// It may also know of a higher one, from before our disk was lost.
-    fn accused(&mut self, from: NodeId, generation: u64, known: Option<u64>) {
+    /// The sender may also report a higher generation, `known`, from before this node's disk was lost.
+    fn handle_down_notice(&mut self, from: NodeId, generation: u64, known: Option<u64>) {
         if generation != self.generation() {
             return;
         }
         let (now, timing) = (self.now, &self.timing);
         let Some(peer) = self.peers.get_mut(&from) else { return };
-        self.accusers.insert(from);
-        let rested = self.renewed_at.is_none_or(|at| now.since(at) >= timing.renewal_spacing);
-        let trusted = peer.accused_at.is_none_or(|at| now.since(at) >= timing.accuser_cooldown);
-        if !rested || !(trusted || self.accusers.len() > 1) {
+        self.down_notice_senders.insert(from);
+        let may_renew = self.renewed_at.is_none_or(|at| now.since(at) >= timing.renewal_spacing);
+        let cooldown_elapsed =
+            peer.caused_renewal_at.is_none_or(|at| now.since(at) >= timing.accuser_cooldown);
+        if !may_renew || !(cooldown_elapsed || self.down_notice_senders.len() > 1) {
             return;
         }
-        peer.accused_at = Some(now);
-        self.renew(
+        peer.caused_renewal_at = Some(now);
+        self.renew_generation(
             known.unwrap_or(generation).clamp(generation, generation.saturating_add(GENERATIONS_AHEAD_MAX)),
         );
     }
 
-    /// Another life of this node was in this generation, as it signed itself: ours is a later one.
+    /// Moves this node past `generation`, which another run of this node has signed. Does nothing if the
+    /// current generation is already higher.
     pub fn outgrow(&mut self, now: Mono, generation: u64) {
         self.set_now(now);
-        if !self.left && generation >= self.generation() {
-            self.renew(generation);
-            self.settle();
+        if !self.has_left && generation >= self.generation() {
+            self.renew_generation(generation);
+            self.process_pending();
         }
     }
 
-    /// Takes the generation after this one, and tells everybody.
-    fn renew(&mut self, generation: u64) {
-        // At the end of all numbers there is no next one.
+    /// Moves to `generation + 1`, and notifies all peers.
+    fn renew_generation(&mut self, generation: u64) {
+        // The generation counter is exhausted.
         let Some(next) = generation.checked_add(1) else { return };
         self.swim.renew(next);
-        self.accusers.clear();
+        self.down_notice_senders.clear();
         self.renewed_at = Some(self.now);
-        self.tell(Event::Renewed { generation: self.generation() });
+        self.emit_event(Event::Renewed { generation: self.generation() });
         let others: Vec<NodeId> = self
             .peers
             .iter()

@@ -1,39 +1,39 @@
-//! SWIM by `foca`, behind a small face of our own.
+//! A thin wrapper around `foca`, which implements SWIM.
 //!
-//! foca keeps the list it probes, pings at random, asks others to ping for it and
-//! spreads rumours. What it is told of third parties never reaches it from the wire:
-//! the module above decides by evidence of its own and then tells foca.
+//! foca keeps the list of members to probe, sends random direct and indirect pings, and spreads gossip.
+//! Received gossip about other members is never passed to foca: the parent module decides from its own
+//! evidence, and then updates foca.
 //!
-//! What foca leaves to us: its durations cannot change while it runs, so our timers replace them;
-//! one lost announce isolates a node, so announces are repeated; and "down" beats every
+//! The wrapper works around three limitations of foca. Its durations cannot change at run time, so our timers
+//! replace them. One lost announcement isolates a node, so announcements are repeated. "Down" overrides every
 //! incarnation, so generations come from signed records.
 
 use super::Timing;
-use super::identity::{Codec, Identity, header_only};
+use super::identity::{Codec, Identity, encode_header_only};
 use foca::{Config, Foca, Header, Member, NoCustomBroadcast, Notification, PeriodicParams, State, Timer};
 use rand::rngs::Xoshiro256PlusPlus;
 use std::num::{NonZeroU8, NonZeroUsize};
 use std::time::Duration;
 
-/// How often one rumour is passed on.
+/// Number of times that each update is gossiped.
 const TRANSMISSIONS: NonZeroU8 = NonZeroU8::new(6).unwrap();
-/// Whom SWIM asks to ping for it, and gossips to at once.
+/// Number of members used for each indirect probe and each gossip round.
 const FANOUT: NonZeroUsize = NonZeroUsize::new(3).unwrap();
-/// A datagram, less the byte that says that it is SWIM's.
+/// Maximum size of a SWIM packet: a membership message minus its one-byte kind tag.
 const PACKET_BYTES_MAX: NonZeroUsize = NonZeroUsize::new(super::MESSAGE_BYTES_MAX - 1).unwrap();
 
-/// What foca wants done; drained after each call.
+/// Actions requested by foca. Drained after each call.
 #[derive(Default)]
-pub(super) struct Wanted {
+pub(super) struct SwimActions {
     pub sends: Vec<(Identity, Vec<u8>)>,
     pub timers: Vec<(Duration, Timer<Identity>)>,
-    pub downs: Vec<Identity>,
+    pub down_members: Vec<Identity>,
 }
 
-impl foca::Runtime<Identity> for Wanted {
+impl foca::Runtime<Identity> for SwimActions {
     fn notify(&mut self, notification: Notification<'_, Identity>) {
         if let Notification::MemberDown(id) = notification {
-            self.downs.push(*id);
+            self.down_members.push(*id);
         }
     }
 
@@ -48,7 +48,7 @@ impl foca::Runtime<Identity> for Wanted {
 
 pub(super) struct Swim {
     foca: Foca<Identity, Codec, Xoshiro256PlusPlus, NoCustomBroadcast>,
-    wanted: Wanted,
+    actions: SwimActions,
 }
 
 impl Swim {
@@ -59,64 +59,64 @@ impl Swim {
             num_indirect_probes: FANOUT,
             max_transmissions: TRANSMISSIONS,
             suspect_to_down_after: timing.swim_suspicion,
-            // Forgetting is ours to order: see `remove`.
+            // Members are removed explicitly: see `remove`.
             remove_down_after: None,
             max_packet_size: PACKET_BYTES_MAX,
-            // Notices of burial, announces and their retries are ours.
+            // The parent module sends down notices, announcements and their retries.
             notify_down_members: false,
             periodic_announce: None,
             periodic_announce_to_down_members: None,
             periodic_gossip: Some(PeriodicParams { frequency: timing.gossip_period, num_members: FANOUT }),
         };
-        Self { foca: Foca::new(me, config, rng, Codec), wanted: Wanted::default() }
+        Self { foca: Foca::new(me, config, rng, Codec), actions: SwimActions::default() }
     }
 
     pub(super) fn me(&self) -> Identity {
         *self.foca.identity()
     }
 
-    /// Notes what a node itself, or enough evidence, showed.
-    pub(super) fn note(&mut self, id: Identity, incarnation: u16, state: State) {
-        // The errors of foca here are encoding errors, and our codec has room for one member.
+    /// Sets a member's state, as established by the member itself or by sufficient evidence.
+    pub(super) fn set_member_state(&mut self, id: Identity, incarnation: u16, state: State) {
+        // foca can only fail here with an encoding error, and one member always fits in a packet.
         let _ = self.foca.apply_many(
             std::iter::once(Member::new(id, incarnation, state)),
             true,
-            &mut self.wanted,
+            &mut self.actions,
         );
     }
 
-    /// Takes a later generation of our own.
+    /// Changes this node's identity to a later generation.
     pub(super) fn renew(&mut self, generation: u64) {
-        // Its errors are encoding errors, and our codec has room for one member.
-        let _ = self.foca.change_identity(Identity { generation, ..self.me() }, &mut self.wanted);
+        // foca can only fail here with an encoding error, and one member always fits in a packet.
+        let _ = self.foca.change_identity(Identity { generation, ..self.me() }, &mut self.actions);
     }
 
-    /// Forgets a node altogether.
+    /// Removes a member from foca's list.
     pub(super) fn remove(&mut self, id: Identity) {
-        let _ = self.foca.apply_many(std::iter::once(Member::down(id)), false, &mut self.wanted);
-        let _ = self.foca.handle_timer(Timer::RemoveDown(id), &mut self.wanted);
+        let _ = self.foca.apply_many(std::iter::once(Member::down(id)), false, &mut self.actions);
+        let _ = self.foca.handle_timer(Timer::RemoveDown(id), &mut self.actions);
     }
 
     pub(super) fn announce(&mut self, to: Identity) {
-        let _ = self.foca.announce(to, &mut self.wanted);
+        let _ = self.foca.announce(to, &mut self.actions);
     }
 
-    /// Hands on what a live member says to us, without what it says of others.
+    /// Passes a live member's message to foca, without its gossip about other members.
     pub(super) fn receive(&mut self, header: &Header<Identity>) -> Result<(), foca::Error> {
-        self.foca.handle_data(&header_only(header), &mut self.wanted)
+        self.foca.handle_data(&encode_header_only(header), &mut self.actions)
     }
 
-    pub(super) fn timer(&mut self, timer: Timer<Identity>) {
-        // A probe cycle that was cut short by a freeze repairs itself with the next.
-        let _ = self.foca.handle_timer(timer, &mut self.wanted);
+    pub(super) fn handle_timer(&mut self, timer: Timer<Identity>) {
+        // A probe cycle that was interrupted by a freeze recovers in the next cycle.
+        let _ = self.foca.handle_timer(timer, &mut self.actions);
     }
 
-    /// Whether there are rumours to pass on.
-    pub(super) fn has_rumours(&self) -> bool {
+    /// Returns whether there are member updates to gossip.
+    pub(super) fn has_pending_updates(&self) -> bool {
         self.foca.updates_backlog() > 0
     }
 
-    pub(super) fn take_wanted(&mut self) -> Wanted {
-        std::mem::take(&mut self.wanted)
+    pub(super) fn take_actions(&mut self) -> SwimActions {
+        std::mem::take(&mut self.actions)
     }
 }

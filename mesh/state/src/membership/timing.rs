@@ -1,65 +1,65 @@
-//! Every duration that membership goes by.
+//! Timeouts and intervals of the membership protocol.
 
 use std::time::Duration;
 
-/// How a watcher probes one class of link.
+/// Heartbeat and probe timing for one class of link.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct WatchTiming {
-    /// How often a node tells its watchers that it lives.
+    /// Interval at which a node sends heartbeats to its watchers.
     pub heartbeat: Duration,
-    /// From the last sign of life to a probe: a heartbeat and room for its journey.
+    /// Time from the last contact until a watcher probes: the heartbeat interval plus a margin for delivery.
     pub patience: Duration,
-    /// Probes in a row that must stay unanswered before the node counts as missing.
+    /// Number of consecutive probes that must fail before the node counts as missing.
     pub attempts: u8,
-    /// The shortest wait for one answer; twice the measured round trip if that is longer.
+    /// Minimum timeout of one probe. Twice the measured round-trip time is used if that is longer.
     pub timeout_min: Duration,
 }
 
-/// Every duration that membership goes by. The default suits a LAN, and stretches
-/// by itself where a longer round trip is measured.
+/// Timeouts and intervals of the membership protocol. The defaults suit a LAN, and timeouts grow
+/// automatically with the measured round-trip time.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Timing {
-    /// Watching over links with a round trip under [`Timing::wan_from`].
+    /// Watcher timing for links with a round-trip time below [`Timing::wan_from`].
     pub lan: WatchTiming,
-    /// Watching over longer links.
+    /// Watcher timing for wide-area links.
     pub wan: WatchTiming,
-    /// The round trip from which on a link counts as wide-area.
+    /// Round-trip time at or above which a link counts as wide-area.
     pub wan_from: Duration,
-    /// The wait for an answer while no round trip has been measured yet.
+    /// Probe timeout while no round-trip time has been measured.
     pub timeout_unmeasured: Duration,
-    /// How long a verdict of a watcher counts.
+    /// Time for which a watcher's verdict stays valid.
     pub verdict_window: Duration,
-    /// A watcher that is itself missing for so long no longer counts.
+    /// Time after which a missing watcher's verdict is not waited for.
     pub unreachable_grace: Duration,
     /// SWIM's probe period.
     pub swim_period: Duration,
-    /// SWIM's wait for a direct answer, at least; three round trips if that is longer.
+    /// Minimum timeout of a direct SWIM probe. Three round trips are used if that is longer.
     pub swim_timeout_min: Duration,
-    /// From SWIM's suspicion to its verdict, at least.
+    /// Minimum time from SWIM suspecting a member until SWIM declares it down.
     pub swim_suspicion: Duration,
-    /// SWIM's gossip period; nothing is sent while there is no news.
+    /// SWIM's gossip period. Nothing is sent while there are no updates.
     pub gossip_period: Duration,
-    /// A timer that fires so late means that this process stood still.
+    /// Timer delay above which the process is assumed to have been frozen.
     pub late_wake: Duration,
-    /// How long nobody is judged after that.
+    /// Time after a process freeze during which no member is declared down.
     pub thaw_grace: Duration,
-    /// Losses within this time count towards self-doubt together.
+    /// Window within which lost peers are counted together towards self-doubt.
     pub doubt_window: Duration,
-    /// How long self-doubt lasts when contact is not regained.
+    /// Maximum duration of self-doubt if contact is not regained.
     pub doubt_max: Duration,
-    /// One node that is down is probed this often, in case a partition healed.
+    /// Interval at which one down peer is probed, in case a partition has healed.
     pub down_probe_period: Duration,
-    /// First wait between two announces to a node that has not answered.
+    /// Initial backoff between announcements to a node that has not responded.
     pub announce_min: Duration,
-    /// Longest wait between two announces.
+    /// Maximum backoff between announcements.
     pub announce_max: Duration,
-    /// Two of our own renewals are at least this far apart.
+    /// Minimum interval between renewals of this node's generation.
     pub renewal_spacing: Duration,
-    /// One single accuser can make us renew only this often.
+    /// Minimum interval between renewals caused by down notices from a single peer.
     pub accuser_cooldown: Duration,
-    /// A changed load figure is told to one peer at most this often.
+    /// Minimum interval at which a changed load report is sent to one peer.
     pub load_spacing: Duration,
-    /// An unchanged one is repeated this often, should the last have been lost.
+    /// Interval at which an unchanged load report is resent, in case it was lost.
     pub load_refresh: Duration,
 }
 
@@ -67,8 +67,8 @@ impl Default for Timing {
     fn default() -> Self {
         let (ms, s) = (Duration::from_millis, Duration::from_secs);
         Self {
-            // Heartbeats come before a watcher of the version before asks, at 750 ms and 2 s.
-            // Four quick tries make a second of silence, as two misses at 500 ms would.
+            // Heartbeats arrive before a watcher of the previous version probes, at 750 ms and 2 s. Four
+            // short attempts take one second, as two attempts of 500 ms would.
             lan: WatchTiming { heartbeat: ms(700), patience: ms(780), attempts: 4, timeout_min: ms(250) },
             wan: WatchTiming { heartbeat: ms(1_900), patience: ms(2_200), attempts: 4, timeout_min: ms(500) },
             wan_from: ms(50),
@@ -95,7 +95,7 @@ impl Default for Timing {
 }
 
 impl Timing {
-    pub(super) fn watch(&self, rtt: Option<Duration>) -> WatchTiming {
+    pub(super) fn watch_timing(&self, rtt: Option<Duration>) -> WatchTiming {
         match rtt {
             None => WatchTiming { timeout_min: self.timeout_unmeasured, ..self.lan },
             Some(rtt) if rtt >= self.wan_from => self.wan,
@@ -103,20 +103,21 @@ impl Timing {
         }
     }
 
-    /// The wait for one answer from a watched node.
-    pub(super) fn timeout(&self, rtt: Option<Duration>) -> Duration {
-        self.watch(rtt).timeout_min.max(rtt.unwrap_or_default().saturating_mul(2))
+    /// Returns the timeout of one probe to a watched node.
+    pub(super) fn probe_timeout(&self, rtt: Option<Duration>) -> Duration {
+        self.watch_timing(rtt).timeout_min.max(rtt.unwrap_or_default().saturating_mul(2))
     }
 
-    /// A verdict says that the node was silent for about this long: having heard it
-    /// ourselves within that time contradicts the verdict.
-    pub(super) fn veto_span(&self, rtt: Option<Duration>) -> Duration {
+    /// Returns roughly how long a node must have been unresponsive for a verdict. If this node saw it within
+    /// that time, the verdict is contradicted.
+    pub(super) fn veto_window(&self, rtt: Option<Duration>) -> Duration {
         let rtt = rtt.unwrap_or_default();
-        let silence = self.timeout(Some(rtt)).saturating_mul(u32::from(self.watch(Some(rtt)).attempts));
+        let silence =
+            self.probe_timeout(Some(rtt)).saturating_mul(u32::from(self.watch_timing(Some(rtt)).attempts));
         silence / 4 * 3
     }
 
-    /// SWIM's wait for a direct answer.
+    /// Returns the timeout of a direct SWIM probe.
     pub(super) fn swim_timeout(&self, rtt: Option<Duration>) -> Duration {
         self.swim_timeout_min.max(rtt.unwrap_or_default().saturating_mul(3))
     }

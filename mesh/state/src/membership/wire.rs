@@ -1,105 +1,106 @@
-//! A membership datagram: one byte that says what it is, then CBOR with integer keys. SWIM's header is
-//! followed by its rumours: their number in two bytes, big endian, and one after the other.
+//! The wire format of membership datagrams: a one-byte kind tag, followed by CBOR with integer keys. A SWIM
+//! header is followed by a two-byte big-endian count and that many member updates.
 
 use super::identity::Identity;
 use minicbor::{Decode, Encode};
 use orbweave_model::wire::{WireError, decode_open, encode};
 use orbweave_model::{NodeId, limit};
 
-/// A load figure that rides on heartbeats, probes and answers.
+/// Maximum size of the load report that is piggybacked on heartbeats, probes and responses.
 pub const LOAD_BYTES_MAX: usize = 64;
 
 const SWIM: u8 = 0;
 const PROBE: u8 = 1;
 const ACK: u8 = 2;
 const VERDICT: u8 = 3;
-const BURIED: u8 = 4;
+const DOWN_NOTICE: u8 = 4;
 const LEAVE: u8 = 5;
 const RETRACTION: u8 = 6;
 
-/// Why a datagram of a peer was not taken. Nothing was changed, unless said otherwise.
+/// The reason why a peer's datagram was rejected. No state was changed, unless the variant notes otherwise.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DatagramError {
-    /// No bytes at all.
+    /// The datagram is empty.
     #[error("an empty membership datagram")]
     Empty,
-    /// Of a kind that only a newer version knows: to be ignored.
+    /// The datagram's kind belongs to a newer version. The caller should ignore it.
     #[error("membership datagrams of kind {0} are not known to this version")]
     UnknownKind(u8),
-    /// Too long, or not the CBOR that was expected.
+    /// The datagram is too long, or is not the expected CBOR.
     #[error(transparent)]
     Wire(#[from] WireError),
-    /// It names another sender or addressee than the link that it came over has.
-    #[error("a membership datagram from {from} that names another sender or addressee")]
+    /// The datagram's sender or recipient does not match the link on which it arrived.
+    #[error("a membership datagram from {from} names a different sender or recipient")]
     Forged {
-        /// Whom the link authenticated.
+        /// The sender, as authenticated by the link.
         from: NodeId,
     },
-    /// From a node that was revoked or evicted here.
+    /// The sender was revoked or evicted.
     #[error("a membership datagram from {from}, which was removed from this mesh")]
     Forgotten {
-        /// Whom the link authenticated.
+        /// The sender, as authenticated by the link.
         from: NodeId,
     },
-    /// As many members as a zone may have are alive.
-    #[error("no room for {from}: a zone has at most {max} members", max = limit::MEMBERS_MAX)]
+    /// The zone already has the maximum number of live members.
+    #[error("cannot add {from}: a zone has at most {max} members", max = limit::MEMBERS_MAX)]
     Full {
-        /// Whom the link authenticated.
+        /// The sender, as authenticated by the link.
         from: NodeId,
     },
-    /// SWIM refused it; what the datagram proved about its sender was taken note of.
+    /// SWIM rejected the datagram. The sender was still recorded as alive.
     #[error("SWIM refused a datagram from {from}: {why}")]
     Swim {
-        /// Whom the link authenticated.
+        /// The sender, as authenticated by the link.
         from: NodeId,
-        /// What SWIM says.
+        /// SWIM's error message.
         why: String,
     },
 }
 
-/// A probe of a watcher, the answer to one, or a heartbeat.
+/// A watcher's probe, a response to a probe, or a heartbeat.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
 pub(super) struct Probe {
     /// The sender's own generation.
     #[n(0)]
     pub generation: u64,
-    /// Echoed by the answer.
+    /// Identifies the probe. The response echoes it.
     #[n(1)]
     pub nonce: u32,
-    /// The sender's load, if it is news.
+    /// The sender's load report, if one is due.
     #[cbor(n(2), with = "minicbor::bytes")]
     pub load: Option<Vec<u8>>,
 }
 
-/// The sender, a watcher, finds a node silent. It speaks for itself only.
+/// A watcher's report that a node is unresponsive, based only on the sender's own probes.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
 pub(super) struct Verdict {
     /// The sender's own generation.
     #[n(0)]
     pub generation: u64,
-    /// Who is silent.
+    /// The unresponsive node.
     #[n(1)]
-    pub about: Identity,
+    pub subject: Identity,
 }
 
-/// The sender holds this generation of the addressee for dead: it must renew itself.
+/// A notice that the sender considers a generation of the recipient down. The recipient must renew its
+/// generation.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
-pub(super) struct Buried {
+pub(super) struct DownNotice {
     /// The sender's own generation.
     #[n(0)]
     pub generation: u64,
-    /// The addressee's, as the sender knows it.
+    /// The recipient's generation that is considered down.
     #[n(1)]
-    pub buried: u64,
-    /// The highest that it was in, where that is another one.
+    pub down_generation: u64,
+    /// The highest known generation of the recipient, if it is higher than `down_generation`.
     #[n(2)]
-    pub known: Option<u64>,
+    pub highest_generation: Option<u64>,
 }
 
-/// The sender goes, on purpose.
+/// A notice that the sender is leaving deliberately.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
 pub(super) struct Leave {
@@ -114,9 +115,9 @@ pub(super) enum Frame<'a> {
     Probe(Probe),
     Ack(Probe),
     Verdict(Verdict),
-    Buried(Buried),
+    DownNotice(DownNotice),
     Leave(Leave),
-    /// The sender hears that node again: its verdict counts no longer.
+    /// Withdraws the sender's verdict, because the node is responding again.
     Retraction(Verdict),
 }
 
@@ -130,10 +131,10 @@ impl<'a> Frame<'a> {
         Ok(match *kind {
             SWIM => Self::Swim(body),
             PROBE => Self::Probe(decode_probe("a probe", body)?),
-            ACK => Self::Ack(decode_probe("a probe's answer", body)?),
+            ACK => Self::Ack(decode_probe("a probe response", body)?),
             VERDICT => Self::Verdict(decode_open("a verdict", body, max)?),
-            BURIED => Self::Buried(decode_open("a notice of burial", body, max)?),
-            LEAVE => Self::Leave(decode_open("a notice of leave", body, max)?),
+            DOWN_NOTICE => Self::DownNotice(decode_open("a down notice", body, max)?),
+            LEAVE => Self::Leave(decode_open("a leave notice", body, max)?),
             RETRACTION => Self::Retraction(decode_open("a retraction", body, max)?),
             other => return Err(DatagramError::UnknownKind(other)),
         })
@@ -145,7 +146,7 @@ impl<'a> Frame<'a> {
             Self::Probe(probe) => (PROBE, encode(probe)),
             Self::Ack(probe) => (ACK, encode(probe)),
             Self::Verdict(verdict) => (VERDICT, encode(verdict)),
-            Self::Buried(buried) => (BURIED, encode(buried)),
+            Self::DownNotice(notice) => (DOWN_NOTICE, encode(notice)),
             Self::Leave(leave) => (LEAVE, encode(leave)),
             Self::Retraction(verdict) => (RETRACTION, encode(verdict)),
         };
@@ -160,7 +161,7 @@ fn decode_probe(what: &'static str, body: &[u8]) -> Result<Probe, WireError> {
     let probe: Probe = decode_open(what, body, limit::DATAGRAM_BYTES_MAX)?;
     match &probe.load {
         Some(load) if load.len() > LOAD_BYTES_MAX => {
-            Err(WireError::TooLong { what: "a load figure", len: load.len(), max: LOAD_BYTES_MAX })
+            Err(WireError::TooLong { what: "a load report", len: load.len(), max: LOAD_BYTES_MAX })
         }
         _ => Ok(probe),
     }

@@ -1,16 +1,15 @@
-//! Records in order of (wall time, digest), counted and summed: a B-tree whose
-//! every branch knows how many entries lie under it and what their digests add
-//! up to. So the fingerprint of any range, and the entry at any rank, cost
-//! O(log n), and nothing is copied to compare two stores.
+//! An index of records ordered by (wall time, digest): a B-tree in which each branch stores the count and
+//! digest sum of its entries. The fingerprint of any range and the entry at any rank take O(log n) time, and
+//! comparing two stores needs no copy.
 
 use crate::record::Record;
 use orbweave_model::{Hash, Wall};
 use std::cmp::Ordering;
 
-/// Entries of a leaf, and branches of a node, before it is split.
+/// Maximum number of entries in a leaf, or branches in an inner node, before it is split.
 const FANOUT: usize = 32;
 
-/// Where a record stands: by its author's wall time, then by its digest.
+/// The sort key of a record: its author's wall time, then its digest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Key {
     /// The wall part of the record's HLC.
@@ -20,12 +19,12 @@ pub struct Key {
 }
 
 impl Key {
-    /// Before every key.
+    /// The smallest possible key.
     pub const FIRST: Self = Self { wall: Wall(0), digest: Hash([0; 32]) };
 }
 
-/// A record at its place. Its time is kept beside it, so that a search seldom has to look at
-/// the records that it passes.
+/// A record in the index. Its wall time is stored inline, so that a search rarely has to dereference the
+/// records that it passes.
 #[derive(Debug, Clone)]
 pub struct Entry {
     wall: Wall,
@@ -34,17 +33,17 @@ pub struct Entry {
 }
 
 impl Entry {
-    /// Of a record.
+    /// Creates the entry for a record.
     pub fn of(record: Record) -> Self {
         Self { wall: record.hlc().wall, record }
     }
 
-    /// Where it stands.
+    /// Returns the entry's sort key.
     pub fn key(&self) -> Key {
         Key { wall: self.wall, digest: self.record.digest() }
     }
 
-    fn order(&self, key: &Key) -> Ordering {
+    fn cmp_key(&self, key: &Key) -> Ordering {
         self.wall.cmp(&key.wall).then_with(|| self.record.digest().cmp(&key.digest))
     }
 
@@ -53,53 +52,53 @@ impl Entry {
     }
 }
 
-/// How many entries, and the sum of their digests modulo 2^256.
+/// The number of entries in a set, and the sum of their digests modulo 2^256.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Total {
-    /// How many.
+    /// Number of entries.
     pub count: u64,
-    lanes: [u64; 4],
+    limbs: [u64; 4],
 }
 
 impl Total {
-    /// Of one digest.
+    /// Returns the total of a single digest.
     pub fn of(digest: &Hash) -> Self {
-        let mut lanes = [0; 4];
-        for (lane, bytes) in lanes.iter_mut().zip(digest.0.as_chunks::<8>().0) {
-            *lane = u64::from_le_bytes(*bytes);
+        let mut limbs = [0; 4];
+        for (limb, bytes) in limbs.iter_mut().zip(digest.0.as_chunks::<8>().0) {
+            *limb = u64::from_le_bytes(*bytes);
         }
-        Self { count: 1, lanes }
+        Self { count: 1, limbs }
     }
 
-    /// With another's entries.
+    /// Adds the entries of `other` to this total.
     pub fn plus(mut self, other: &Self) -> Self {
         self.count += other.count;
         let mut carry = false;
-        for (lane, add) in self.lanes.iter_mut().zip(other.lanes) {
-            let (sum, over) = lane.overflowing_add(add);
+        for (limb, add) in self.limbs.iter_mut().zip(other.limbs) {
+            let (sum, over) = limb.overflowing_add(add);
             let (sum, over_again) = sum.overflowing_add(u64::from(carry));
-            (*lane, carry) = (sum, over | over_again);
+            (*limb, carry) = (sum, over | over_again);
         }
         self
     }
 
-    /// Without another's entries, which must be among these.
+    /// Subtracts the entries of `other`, which must be included in this total.
     pub fn minus(mut self, other: &Self) -> Self {
         self.count -= other.count;
         let mut borrow = false;
-        for (lane, sub) in self.lanes.iter_mut().zip(other.lanes) {
-            let (rest, under) = lane.overflowing_sub(sub);
+        for (limb, sub) in self.limbs.iter_mut().zip(other.limbs) {
+            let (rest, under) = limb.overflowing_sub(sub);
             let (rest, under_again) = rest.overflowing_sub(u64::from(borrow));
-            (*lane, borrow) = (rest, under | under_again);
+            (*limb, borrow) = (rest, under | under_again);
         }
         self
     }
 
-    /// The sum as 32 bytes, little-endian.
+    /// Returns the digest sum as 32 little-endian bytes.
     pub fn sum(&self) -> [u8; 32] {
         let mut bytes = [0; 32];
-        for (chunk, lane) in bytes.as_chunks_mut::<8>().0.iter_mut().zip(self.lanes) {
-            *chunk = lane.to_le_bytes();
+        for (chunk, limb) in bytes.as_chunks_mut::<8>().0.iter_mut().zip(self.limbs) {
+            *chunk = limb.to_le_bytes();
         }
         bytes
     }
@@ -118,7 +117,7 @@ struct Branch {
     node: Node,
 }
 
-/// The entries of a store.
+/// An ordered index of a store's records.
 #[derive(Debug, Clone)]
 pub struct Index {
     root: Node,
@@ -132,22 +131,22 @@ impl Default for Index {
 }
 
 impl Index {
-    /// Of all entries.
+    /// Returns the total of all entries.
     pub fn total(&self) -> Total {
         self.total
     }
 
-    /// Of the entries before this key.
+    /// Returns the total of the entries before `key`.
     pub fn before(&self, key: &Key) -> Total {
         let (mut node, mut total) = (&self.root, Total::default());
         loop {
             match node {
                 Node::Leaf(entries) => {
-                    let earlier = entries.iter().take_while(|e| e.order(key).is_lt());
+                    let earlier = entries.iter().take_while(|e| e.cmp_key(key).is_lt());
                     return earlier.fold(total, |sum, e| sum.plus(&e.total()));
                 }
                 Node::Inner(branches) => {
-                    let at = branch_of(branches, key);
+                    let at = branch_index(branches, key);
                     total = branches.iter().take(at).fold(total, |sum, b| sum.plus(&b.total));
                     let Some(branch) = branches.get(at) else { return total };
                     node = &branch.node;
@@ -156,27 +155,27 @@ impl Index {
         }
     }
 
-    /// The entry with so many before it.
+    /// Returns the entry at the zero-based position `rank`.
     pub fn nth(&self, rank: u64) -> Option<&Entry> {
-        let (mut node, mut left) = (&self.root, rank);
+        let (mut node, mut remaining) = (&self.root, rank);
         loop {
             match node {
-                Node::Leaf(entries) => return entries.get(usize::try_from(left).ok()?),
+                Node::Leaf(entries) => return entries.get(usize::try_from(remaining).ok()?),
                 Node::Inner(branches) => {
                     let mut at = branches.iter();
                     node = loop {
                         let branch = at.next()?;
-                        if left < branch.total.count {
+                        if remaining < branch.total.count {
                             break &branch.node;
                         }
-                        left -= branch.total.count;
+                        remaining -= branch.total.count;
                     };
                 }
             }
         }
     }
 
-    /// The first entry that is not before this key.
+    /// Returns the first entry whose key is at least `key`.
     pub fn at_or_after(&self, key: &Key) -> Option<&Entry> {
         let mut found = None;
         self.walk(key, &mut |entry| {
@@ -186,25 +185,25 @@ impl Index {
         found
     }
 
-    /// The entries from a key on, for as long as `visit` says so.
+    /// Visits the entries in order, starting at `from`, until `visit` returns false.
     pub fn walk<'a>(&'a self, from: &Key, visit: &mut dyn FnMut(&'a Entry) -> bool) {
         walk(&self.root, from, visit);
     }
 
-    /// Adds an entry, unless it is there.
+    /// Inserts an entry, unless it is already present.
     pub fn insert(&mut self, entry: Entry) {
         let added = entry.total();
         let (inserted, split) = insert(&mut self.root, entry);
         if let Some(right) = split {
             let left = std::mem::replace(&mut self.root, Node::Inner(Vec::new()));
-            self.root = Node::Inner([Some(Branch::over(left)), Some(right)].into_iter().flatten().collect());
+            self.root = Node::Inner([Some(Branch::new(left)), Some(right)].into_iter().flatten().collect());
         }
         if inserted {
             self.total = self.total.plus(&added);
         }
     }
 
-    /// Takes an entry out, if it is there.
+    /// Removes the entry with this key, if present.
     pub fn remove(&mut self, key: &Key) {
         if remove(&mut self.root, key) {
             self.total = self.total.minus(&Total::of(&key.digest));
@@ -223,7 +222,7 @@ impl Index {
 }
 
 impl Branch {
-    fn over(node: Node) -> Self {
+    fn new(node: Node) -> Self {
         let (first, total) = match &node {
             Node::Leaf(entries) => (
                 entries.first().map(Entry::key),
@@ -238,38 +237,39 @@ impl Branch {
     }
 }
 
-/// The branch under which a key lies, if it lies anywhere.
-fn branch_of(branches: &[Branch], key: &Key) -> usize {
+/// Returns the index of the branch that would contain `key`.
+fn branch_index(branches: &[Branch], key: &Key) -> usize {
     branches.partition_point(|b| b.first <= *key).saturating_sub(1)
 }
 
 fn walk<'a>(node: &'a Node, from: &Key, visit: &mut dyn FnMut(&'a Entry) -> bool) -> bool {
     match node {
         Node::Leaf(entries) => {
-            let at = entries.partition_point(|e| e.order(from).is_lt());
+            let at = entries.partition_point(|e| e.cmp_key(from).is_lt());
             entries.iter().skip(at).all(visit)
         }
         Node::Inner(branches) => {
-            let at = branch_of(branches, from);
+            let at = branch_index(branches, from);
             branches.iter().skip(at).all(|b| walk(&b.node, from, visit))
         }
     }
 }
 
-/// Whether the entry is new, and what was split off to the right.
+/// Inserts an entry into a subtree. Returns whether the entry is new, and the new right sibling if the node
+/// was split.
 fn insert(node: &mut Node, entry: Entry) -> (bool, Option<Branch>) {
     match node {
         Node::Leaf(entries) => {
             let key = entry.key();
-            let Err(at) = entries.binary_search_by(|e| e.order(&key)) else { return (false, None) };
-            make_room(entries);
+            let Err(at) = entries.binary_search_by(|e| e.cmp_key(&key)) else { return (false, None) };
+            grow_if_full(entries);
             entries.insert(at, entry);
-            let right = (entries.len() > FANOUT).then(|| entries.split_off(cut(at, entries.len())));
-            (true, right.map(|entries| Branch::over(Node::Leaf(entries))))
+            let right = (entries.len() > FANOUT).then(|| entries.split_off(split_point(at, entries.len())));
+            (true, right.map(|entries| Branch::new(Node::Leaf(entries))))
         }
         Node::Inner(branches) => {
             let (key, added) = (entry.key(), entry.total());
-            let at = branch_of(branches, &key);
+            let at = branch_index(branches, &key);
             let Some(branch) = branches.get_mut(at) else { return (false, None) };
             let (inserted, split) = insert(&mut branch.node, entry);
             if inserted {
@@ -278,38 +278,40 @@ fn insert(node: &mut Node, entry: Entry) -> (bool, Option<Branch>) {
             }
             if let Some(right) = split {
                 branch.total = branch.total.minus(&right.total);
-                make_room(branches);
+                grow_if_full(branches);
                 branches.insert(at + 1, right);
             }
-            let right = (branches.len() > FANOUT).then(|| branches.split_off(cut(at, branches.len())));
-            (inserted, right.map(|branches| Branch::over(Node::Inner(branches))))
+            let right =
+                (branches.len() > FANOUT).then(|| branches.split_off(split_point(at, branches.len())));
+            (inserted, right.map(|branches| Branch::new(Node::Inner(branches))))
         }
     }
 }
 
-/// Grows what is full by half, and never beyond what it holds before it is split: most of a
-/// node's memory is here.
-fn make_room<T>(items: &mut Vec<T>) {
+/// Grows a full vector by half, but not beyond the size at which it is split. These vectors account for most
+/// of a node's memory use.
+fn grow_if_full<T>(items: &mut Vec<T>) {
     if items.len() == items.capacity() {
         items.reserve_exact((items.len() / 2 + 1).min((FANOUT + 1).saturating_sub(items.len()).max(1)));
     }
 }
 
-/// Where to split what outgrew its bound: records come mostly in the order of
-/// time, and what lies before them is then left full.
-fn cut(at: usize, len: usize) -> usize {
+/// Returns where to split an overfull node. Records arrive mostly in time order, so an insertion near the end
+/// leaves the left part full.
+fn split_point(at: usize, len: usize) -> usize {
     if at + 2 >= len { len - 2 } else { len / 2 }
 }
 
-/// Whether the key was there. A branch that became empty goes; a thin one may stay thin.
+/// Removes a key from a subtree, and returns whether it was present. Empty branches are dropped, but
+/// underfull ones are not rebalanced.
 fn remove(node: &mut Node, key: &Key) -> bool {
     match node {
         Node::Leaf(entries) => {
-            let found = entries.binary_search_by(|e| e.order(key));
+            let found = entries.binary_search_by(|e| e.cmp_key(key));
             found.map(|at| entries.remove(at)).is_ok()
         }
         Node::Inner(branches) => {
-            let at = branch_of(branches, key);
+            let at = branch_index(branches, key);
             let Some(branch) = branches.get_mut(at) else { return false };
             let removed = remove(&mut branch.node, key);
             if removed {
@@ -337,8 +339,8 @@ mod tests {
         Entry::of(Record::open(&bytes, mesh, &Strict).unwrap())
     }
 
-    /// The same by the plainest means.
-    fn check(index: &Index, model: &std::collections::BTreeSet<Key>) {
+    /// Asserts that the index agrees with a plain ordered set.
+    fn assert_matches_model(index: &Index, model: &std::collections::BTreeSet<Key>) {
         let mut sum = Total::default();
         assert_eq!(index.total().count, model.len() as u64);
         let mut walked = Vec::new();
@@ -358,14 +360,14 @@ mod tests {
     }
 
     #[test]
-    fn the_index_counts_and_sums_as_a_plain_map_does_through_insertions_and_removals() {
+    fn the_index_matches_a_plain_set_through_insertions_and_removals() {
         let (mut index, mut model) = (Index::default(), std::collections::BTreeSet::new());
         let entries: Vec<Entry> = (0..1_500).map(entry).collect();
         let mut state = 1_u64;
         for step in 0..6_000_u64 {
             state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
             let entry = &entries[(state >> 33) as usize % entries.len()];
-            // More comes than goes, and then the other way round.
+            // Mostly insertions at first, then mostly removals.
             if (state >> 20) % 3 < u64::from(step < 3_500) + 1 - u64::from(step > 4_500) {
                 model.insert(entry.key());
                 index.insert(entry.clone());
@@ -374,12 +376,12 @@ mod tests {
                 index.remove(&entry.key());
             }
             if step % 400 == 0 {
-                check(&index, &model);
+                assert_matches_model(&index, &model);
             }
         }
         for key in &model {
             index.remove(key);
         }
-        check(&index, &std::collections::BTreeSet::new());
+        assert_matches_model(&index, &std::collections::BTreeSet::new());
     }
 }

@@ -1,33 +1,33 @@
-//! What a node remembers of its peers' arrivals.
+//! Reconciliation cursors: how far this node has received each peer's arrivals.
 
 use crate::store::Mark;
 use orbweave_model::{NodeId, limit};
 use std::collections::BTreeMap;
 
-/// Peers whose arrivals are remembered.
+/// Maximum number of peers for which a cursor is kept.
 pub const CURSORS_MAX: usize = limit::MEMBERS_MAX;
 
-/// For each peer, how far this store has taken in what arrived there.
+/// For each peer, the position in its arrival sequence up to which this store has merged its records.
 ///
-/// They live and die with the store in memory, and are not written down: after a
-/// crash the store may lack what it had taken, and a node that forgot its cursors is
-/// a stranger to whom ranges show just what it lacks.
+/// Cursors are not persisted. After a crash the store may lack records that it had merged, and without
+/// cursors the next session compares ranges, which finds exactly the missing records.
 #[derive(Debug, Default, Clone)]
 pub struct Cursors(BTreeMap<NodeId, Mark>);
 
 impl Cursors {
-    /// How far the peer's arrivals are known.
+    /// Returns the cursor for `peer`.
     pub fn get(&self, peer: &NodeId) -> Option<Mark> {
         self.0.get(peer).copied()
     }
 
-    /// A session with this peer ended in order. A full table forgets another.
+    /// Advances the cursor for `peer` after a successful session. If the table is full, evicts another peer's
+    /// cursor.
     pub fn advance(&mut self, peer: NodeId, mark: Mark) {
         if self.0.len() >= CURSORS_MAX && !self.0.contains_key(&peer) {
             self.0.pop_first();
         }
         let known = self.0.entry(peer).or_insert(mark);
-        // Two sessions at once may end in either order.
+        // Concurrent sessions may finish in either order.
         if known.store != mark.store || known.upto < mark.upto {
             *known = mark;
         }

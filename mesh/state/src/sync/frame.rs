@@ -1,6 +1,6 @@
-//! The messages of a session, as they travel. Version 1 has the first three, and a
-//! hello with the first four keys; what it does not know it skips. The last three are of
-//! the narrow way, which only nodes on scheduled links and their hosts speak.
+//! The wire format of reconciliation frames. Version 1 has the first three frames and the first four keys of
+//! the hello, and skips unknown keys. The last three frames belong to scoped sessions, which only nodes on
+//! scheduled links and their hosts use.
 
 use crate::record::Scope;
 use crate::store::Mark;
@@ -20,19 +20,19 @@ pub(super) enum Frame {
         now: Wall,
         #[n(2)]
         cutoff: Wall,
-        /// Of version 2: one range over everything, with its fingerprint.
+        /// In version 2, a single range over all records, with its fingerprint.
         #[n(3)]
         ranges: ByteVec,
-        /// How far the sender's own arrivals went.
+        /// The current position of the sender's arrival sequence.
         #[n(4)]
         mark: Option<Mark>,
-        /// How far the sender knows the receiver's arrivals.
+        /// The sender's cursor into the receiver's arrivals.
         #[n(5)]
-        seen: Option<Mark>,
-        /// Salts short digests, so that nobody can prepare two that look alike.
+        cursor: Option<Mark>,
+        /// Salt for short digests, which prevents precomputed collisions.
         #[n(6)]
         salt: Option<u64>,
-        /// What is compared, where it is not all.
+        /// The scope to compare, or `None` for all records.
         #[n(7)]
         scope: Option<Scope>,
     },
@@ -56,89 +56,90 @@ pub(super) enum Frame {
     },
     #[n(3)]
     Turn(#[n(0)] Turn),
-    /// A host asks a node on scheduled links to list what it has.
+    /// A host's request that a node on scheduled links list its records.
     #[n(4)]
     #[cbor(map)]
-    Call {
+    ListRequest {
         #[n(0)]
         now: Wall,
     },
-    /// A node on scheduled links lists what it has.
+    /// The list of records that a node on scheduled links holds.
     #[n(5)]
     #[cbor(map)]
-    Carry {
+    RecordList {
         #[n(0)]
         now: Wall,
         #[n(1)]
         offer: ByteVec,
     },
     #[n(6)]
-    Give(#[n(0)] Given),
+    Transfer(#[n(0)] ScopedTransfer),
 }
 
-/// What either side of the narrow way gives, and what the host asks for.
+/// The records that either side of a scoped session sends, and the host's request for records.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
-pub(super) struct Given {
+pub(super) struct ScopedTransfer {
     /// The host's corrected wall clock.
     #[n(0)]
     pub now: Option<Wall>,
-    /// Envelopes.
+    /// Record envelopes.
     #[n(1)]
     pub records: Vec<ByteVec>,
-    /// Bits over the list: what the host lacks.
+    /// Bitmap over the received list, marking the records that the host lacks.
     #[n(2)]
     pub want: Option<ByteVec>,
 }
 
-/// What one side says before it listens again: answers to the other's last turn,
-/// and questions of its own. A turn with no question is the last.
+/// One side's turn in a session: responses to the other side's last turn, and new requests. A turn without
+/// requests ends the session.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
 pub(super) struct Turn {
-    /// In the responder's first turn: its corrected wall clock.
+    /// The responder's corrected wall clock. Only in its first turn.
     #[n(0)]
     pub now: Option<Wall>,
-    /// There also: how far its arrivals went.
+    /// The current position of the responder's arrival sequence. Only in its first turn.
     #[n(1)]
     pub mark: Option<Mark>,
-    /// There also, if it begins with news: how far it knows the initiator's arrivals.
+    /// The responder's cursor into the initiator's arrivals. Only in its first turn, and only if it starts
+    /// with updates.
     #[n(2)]
-    pub seen: Option<Mark>,
-    /// The fingerprints are the same: nothing is left to do.
+    pub cursor: Option<Mark>,
+    /// Set if the total fingerprints match, which ends the session.
     #[n(3)]
     pub equal: Option<bool>,
-    /// A question: the fingerprint of all that the sender has now.
+    /// Request to compare this fingerprint of all the sender's current records.
     #[n(4)]
-    pub state: Option<ByteVec>,
-    /// A question: ranges whose fingerprints or digests are to be compared.
+    pub fingerprint: Option<ByteVec>,
+    /// Request to compare the fingerprints or digests of these ranges.
     #[n(5)]
     pub ranges: Option<ByteVec>,
-    /// A question: digests that the receiver may lack.
+    /// Digests of records that the receiver may lack. Requires a response.
     #[n(6)]
     pub offer: Option<ByteVec>,
-    /// Bits over the receiver's last offer: what shall be sent.
+    /// Bitmap over the receiver's last offer, marking the records to send.
     #[n(7)]
     pub want: Option<ByteVec>,
-    /// Bits over the digests that the receiver's last ranges listed: likewise.
+    /// Bitmap over the digests listed in the receiver's last ranges, marking the records to send.
     #[n(8)]
-    pub lack: Option<ByteVec>,
-    /// Envelopes that were asked for.
+    pub want_listed: Option<ByteVec>,
+    /// Envelopes of the requested records.
     #[n(9)]
     pub records: Option<Vec<ByteVec>>,
-    /// The turn goes on in the next frame.
+    /// Set if the turn continues in the next frame.
     #[n(10)]
     pub more: Option<bool>,
 }
 
 impl Turn {
-    /// Whether the sender waits for an answer.
-    pub fn asks(&self) -> bool {
+    /// Returns whether the sender expects a response.
+    pub fn expects_response(&self) -> bool {
         let any = |bits: &Option<ByteVec>| bits.as_ref().is_some_and(|bits| bits.iter().any(|b| *b != 0));
-        self.state.is_some()
+        self.fingerprint.is_some()
             || self.ranges.is_some()
             || self.offer.is_some()
             || any(&self.want)
-            || any(&self.lack)
+            || any(&self.want_listed)
     }
 }

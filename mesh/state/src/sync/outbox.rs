@@ -1,4 +1,4 @@
-//! A turn as frames: its records in pieces of bounded size, within the session's budget.
+//! Splits a turn into frames of limited size, within the session's byte budget.
 
 use super::frame::{Frame, Turn};
 use super::{RECORDS_FRAME_BYTES, SESSION_BYTES_MAX};
@@ -6,22 +6,22 @@ use minicbor::bytes::ByteVec;
 use orbweave_model::wire;
 use std::sync::Arc;
 
-/// Record bytes that a session has given away.
+/// Tracks the record bytes that a session has sent.
 #[derive(Debug, Default)]
 pub(super) struct Outbox {
-    given: usize,
+    bytes_sent: usize,
 }
 
 impl Outbox {
-    /// The frames of a turn that carries these records. What the budget does not
-    /// allow is left out, and found again by the next session.
-    pub fn frames(&mut self, turn: Turn, give: Vec<Arc<[u8]>>) -> Vec<Vec<u8>> {
+    /// Encodes a turn and its records as frames. Records beyond the session's budget are omitted, and the
+    /// next session finds them again.
+    pub fn encode_frames(&mut self, turn: Turn, envelopes: Vec<Arc<[u8]>>) -> Vec<Vec<u8>> {
         let (mut frames, mut records, mut size) = (Vec::new(), Vec::new(), 0);
-        for bytes in give {
-            if self.given + bytes.len() > SESSION_BYTES_MAX {
+        for bytes in envelopes {
+            if self.bytes_sent + bytes.len() > SESSION_BYTES_MAX {
                 break;
             }
-            self.given += bytes.len();
+            self.bytes_sent += bytes.len();
             if size + bytes.len() > RECORDS_FRAME_BYTES && !records.is_empty() {
                 let records = Some(std::mem::take(&mut records));
                 let part = Turn { records, more: Some(true), ..Turn::default() };

@@ -1,110 +1,117 @@
-//! Range-based set reconciliation (after Meyer, "Range-Based Set Reconciliation",
-//! 2022) over the store's own index. A range whose fingerprints differ is split; a
-//! small one is listed by short digests. Nothing is kept between two messages but
-//! what was listed last, and no range costs more than O(log n) to look at.
+//! Range-based set reconciliation (after Meyer, "Range-Based Set Reconciliation", 2022) over the store's
+//! index. A range whose fingerprints differ is split, or listed as short digests if it is small. The only
+//! state kept between messages is the last list, and inspecting a range takes O(log n) time.
 //!
-//! Unlike negentropy's, a list is answered by bits and by an offer of what it lacks,
-//! and not by a list: a difference costs some 20 bytes and not 60 per digest near it.
+//! Unlike in negentropy, the response to a list is not another list, but a bitmap and an offer of the records
+//! missing from it. A difference therefore costs about 20 bytes per nearby digest instead of 60.
 //!
-//! A message is a row of ranges, each from where the one before it ends: a byte
-//! (what follows, and how many bytes of its upper bound's digest), the bound's wall
-//! time as a difference, the bytes, and then a fingerprint or a list.
+//! A message is a sequence of contiguous ranges. Each consists of a header byte (the payload kind, and the
+//! number of digest bytes in the upper bound), the bound's wall time as a delta, the digest bytes, and a
+//! fingerprint or a list.
 
 use super::SyncError;
-use super::digest::{self, RANGE_FINGERPRINT, SHORT, read_number, take, write_number};
+use super::digest::{
+    self, RANGE_FINGERPRINT_BYTES, SHORT_DIGEST_BYTES, read_array, read_varint, write_varint,
+};
 use crate::store::index::Key;
 use crate::store::view::View;
 use orbweave_model::plant::{self, Plant};
 use orbweave_model::{Hash, Wall};
 use std::collections::BTreeMap;
 
-/// A range of so many records is listed, not split.
+/// Ranges with at most this many records are listed instead of split.
 const LIST_MAX: u64 = 24;
-/// Records in a piece after a split that another split or a list follows.
-const PIECE: u64 = 8;
-/// Pieces of one range.
-const PIECES_MAX: u64 = 16;
-/// Pieces of the whole, and records in each: a round trip less in large stores.
-const FIRST_PIECES: (u64, u64) = (16, 256);
-const FIRST_PIECE: u64 = 64;
-/// Bytes of one message; what does not fit is the next session's.
+/// Target number of records per subrange when a range is split.
+const SUBRANGE_RECORDS: u64 = 8;
+/// Maximum number of subranges per split.
+const SUBRANGES_MAX: u64 = 16;
+/// Minimum and maximum number of subranges in the first split. A wider first split saves a round trip in
+/// large stores.
+const FIRST_SPLIT_SUBRANGES: (u64, u64) = (16, 256);
+const FIRST_SUBRANGE_RECORDS: u64 = 64;
+/// Maximum size of one message. Ranges that do not fit are left to the next session.
 const MESSAGE_BYTES_MAX: usize = 2 * 1024 * 1024;
 
 const SKIP: u8 = 0;
 const FINGERPRINT: u8 = 1;
 const LIST: u8 = 2;
-/// Instead of a number of digest bytes: the range has no upper bound.
-const OPEN: u8 = 63;
+/// Value of the digest length field for a range without an upper bound.
+const UNBOUNDED: u8 = 63;
 
-/// What a message of ranges led to.
+/// The result of comparing the ranges in a message.
 #[derive(Debug, Default)]
-pub(super) struct Compared {
-    /// The message in answer; empty if no range is left open.
+pub(super) struct RangeComparison {
+    /// The response message. Empty if no range is left to compare.
     pub ranges: Vec<u8>,
-    /// What that lists, in order.
+    /// Keys of the records that the response lists, in order.
     pub listed: Vec<Key>,
-    /// What we have and the peer lacks.
-    pub ours: Vec<Key>,
-    /// For each digest that the peer listed, whether we lack it.
-    pub lack: Vec<bool>,
-    /// Something did not fit.
-    pub cut_short: bool,
+    /// Keys of local records that the peer lacks.
+    pub peer_lacks: Vec<Key>,
+    /// For each digest that the peer listed, whether this store lacks it.
+    pub we_lack: Vec<bool>,
+    /// Whether some ranges did not fit in the message.
+    pub truncated: bool,
 }
 
-/// The whole, split for the first time.
-pub(super) fn begin(view: &View, salt: u64) -> Compared {
-    let mut writer = Writer::new(view, salt);
+/// Returns the first message of a comparison, which splits the whole key space.
+pub(super) fn initial_split(view: &View, salt: u64) -> RangeComparison {
+    let mut writer = RangeWriter::new(view, salt);
     let count = view.total().count;
-    writer.split(&Key::FIRST, None, (count / FIRST_PIECE).clamp(FIRST_PIECES.0, FIRST_PIECES.1));
-    writer.compared
+    writer.split(
+        &Key::FIRST,
+        None,
+        (count / FIRST_SUBRANGE_RECORDS).clamp(FIRST_SPLIT_SUBRANGES.0, FIRST_SPLIT_SUBRANGES.1),
+    );
+    writer.comparison
 }
 
-/// Compares a message of the peer with what this store has.
-pub(super) fn compare(view: &View, salt: u64, mut message: &[u8]) -> Result<Compared, SyncError> {
-    let mut writer = Writer::new(view, salt);
+/// Compares the ranges in a peer's message with this store.
+pub(super) fn compare(view: &View, salt: u64, mut message: &[u8]) -> Result<RangeComparison, SyncError> {
+    let mut writer = RangeWriter::new(view, salt);
     let (mut low, mut ended) = (Key::FIRST, false);
     while !message.is_empty() {
         if ended {
-            return Err(SyncError::Ranges("something follows the last range".to_owned()));
+            return Err(SyncError::Ranges("trailing bytes after the last range".to_owned()));
         }
-        let [head] = take::<1>(&mut message)?;
+        let [head] = read_array::<1>(&mut message)?;
         let high = read_bound(&mut message, head >> 2, low)?;
         ended = high.is_none();
         match head & 3 {
             SKIP => {}
             FINGERPRINT => {
-                let theirs = take::<RANGE_FINGERPRINT>(&mut message)?;
+                let peer_fingerprint = read_array::<RANGE_FINGERPRINT_BYTES>(&mut message)?;
                 let total = view.between(&low, high.as_ref());
-                if theirs != digest::of_range(salt, &total) {
-                    writer.split(&low, high, (total.count / PIECE).clamp(2, PIECES_MAX));
+                if peer_fingerprint != digest::range_fingerprint(salt, &total) {
+                    writer.split(&low, high, (total.count / SUBRANGE_RECORDS).clamp(2, SUBRANGES_MAX));
                 }
             }
             LIST => {
-                let count = read_number(&mut message)?;
-                let bytes = usize::try_from(count).ok().and_then(|count| count.checked_mul(SHORT));
+                let count = read_varint(&mut message)?;
+                let bytes =
+                    usize::try_from(count).ok().and_then(|count| count.checked_mul(SHORT_DIGEST_BYTES));
                 let Some((list, rest)) = bytes.and_then(|bytes| message.split_at_checked(bytes)) else {
-                    return Err(SyncError::Ranges("a list ends too early".to_owned()));
+                    return Err(SyncError::Ranges("a digest list is truncated".to_owned()));
                 };
                 message = rest;
                 writer.compare_list(&low, high.as_ref(), list);
             }
-            other => return Err(SyncError::Ranges(format!("a range of kind {other}"))),
+            other => return Err(SyncError::Ranges(format!("unknown range kind {other}"))),
         }
         if let Some(high) = high {
             low = high;
         }
     }
-    Ok(writer.compared)
+    Ok(writer.comparison)
 }
 
 fn read_bound(message: &mut &[u8], digest_bytes: u8, low: Key) -> Result<Option<Key>, SyncError> {
-    if digest_bytes == OPEN {
+    if digest_bytes == UNBOUNDED {
         return Ok(None);
     }
-    let wall = low.wall.0.checked_add(read_number(message)?);
+    let wall = low.wall.0.checked_add(read_varint(message)?);
     let bytes = message.split_at_checked(usize::from(digest_bytes)).filter(|_| digest_bytes <= 32);
     let (Some(wall), Some((bytes, rest))) = (wall, bytes) else {
-        return Err(SyncError::Ranges("a bound that is none".to_owned()));
+        return Err(SyncError::Ranges("invalid range bound".to_owned()));
     };
     *message = rest;
     let mut digest = [0; 32];
@@ -112,104 +119,109 @@ fn read_bound(message: &mut &[u8], digest_bytes: u8, low: Key) -> Result<Option<
         *to = *from;
     }
     let high = Key { wall: Wall(wall), digest: Hash(digest) };
-    if high < low { Err(SyncError::Ranges("a bound before the last one".to_owned())) } else { Ok(Some(high)) }
+    if high < low {
+        Err(SyncError::Ranges("range bounds are out of order".to_owned()))
+    } else {
+        Ok(Some(high))
+    }
 }
 
-struct Writer<'a> {
+struct RangeWriter<'a> {
     view: &'a View<'a>,
     salt: u64,
-    /// Where the last range that was written ends.
+    /// Upper bound of the last range written.
     end: Key,
-    compared: Compared,
+    comparison: RangeComparison,
 }
 
-impl<'a> Writer<'a> {
+impl<'a> RangeWriter<'a> {
     fn new(view: &'a View<'a>, salt: u64) -> Self {
-        Self { view, salt, end: Key::FIRST, compared: Compared::default() }
+        Self { view, salt, end: Key::FIRST, comparison: RangeComparison::default() }
     }
 
-    /// Says of what the next payload is: a range from `low` to `high`. What lies
-    /// between the last range and this one is done.
-    fn head(&mut self, kind: u8, low: &Key, high: Option<&Key>) {
+    /// Writes the header for a payload that covers `low..high`. A gap after the previous range is written as
+    /// skipped.
+    fn write_header(&mut self, kind: u8, low: &Key, high: Option<&Key>) {
         if self.end != *low {
-            self.bound(SKIP, Some(low));
+            self.write_bound(SKIP, Some(low));
         }
-        self.bound(kind, high);
+        self.write_bound(kind, high);
     }
 
-    fn bound(&mut self, kind: u8, high: Option<&Key>) {
-        let out = &mut self.compared.ranges;
-        let Some(high) = high else { return out.push(kind | OPEN << 2) };
-        // A bound of zeros is told by its absence.
+    fn write_bound(&mut self, kind: u8, high: Option<&Key>) {
+        let out = &mut self.comparison.ranges;
+        let Some(high) = high else { return out.push(kind | UNBOUNDED << 2) };
+        // Trailing zero bytes of the bound are omitted.
         let bytes = high.digest.0.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
         out.push(kind | (bytes as u8) << 2);
-        write_number(out, high.wall.0.saturating_sub(self.end.wall.0));
+        write_varint(out, high.wall.0.saturating_sub(self.end.wall.0));
         out.extend(high.digest.0.iter().take(bytes));
         self.end = *high;
     }
 
-    fn full(&mut self) -> bool {
-        let full = self.compared.ranges.len() > MESSAGE_BYTES_MAX;
-        self.compared.cut_short |= full;
+    fn check_full(&mut self) -> bool {
+        let full = self.comparison.ranges.len() > MESSAGE_BYTES_MAX;
+        self.comparison.truncated |= full;
         full
     }
 
-    fn split(&mut self, low: &Key, high: Option<Key>, pieces: u64) {
-        if self.full() {
+    fn split(&mut self, low: &Key, high: Option<Key>, subranges: u64) {
+        if self.check_full() {
             return;
         }
         if self.view.between(low, high.as_ref()).count <= LIST_MAX {
-            return self.list(low, high.as_ref());
+            return self.write_list(low, high.as_ref());
         }
         let mut from = *low;
         let last = (!plant::on(Plant::LastRangeDropped)).then_some(high);
-        let cuts = self.view.cuts(low, high.as_ref(), pieces);
-        for upto in cuts.iter().map(|(before, at)| Some(parting(before, at))).chain(last) {
+        let cuts = self.view.cuts(low, high.as_ref(), subranges);
+        for upto in cuts.iter().map(|(before, at)| Some(shortest_separator(before, at))).chain(last) {
             let total = self.view.between(&from, upto.as_ref());
-            self.head(FINGERPRINT, &from, upto.as_ref());
-            self.compared.ranges.extend(digest::of_range(self.salt, &total));
+            self.write_header(FINGERPRINT, &from, upto.as_ref());
+            self.comparison.ranges.extend(digest::range_fingerprint(self.salt, &total));
             if let Some(upto) = upto {
                 from = upto;
             }
         }
     }
 
-    fn list(&mut self, low: &Key, high: Option<&Key>) {
-        let before = self.compared.listed.len();
+    fn write_list(&mut self, low: &Key, high: Option<&Key>) {
+        let before = self.comparison.listed.len();
         self.view.walk(low, high, &mut |entry| {
-            self.compared.listed.push(entry.key());
+            self.comparison.listed.push(entry.key());
             true
         });
-        self.head(LIST, low, high);
-        let Self { salt, compared: Compared { ranges, listed, .. }, .. } = self;
-        write_number(ranges, (listed.len() - before) as u64);
+        self.write_header(LIST, low, high);
+        let Self { salt, comparison: RangeComparison { ranges, listed, .. }, .. } = self;
+        write_varint(ranges, (listed.len() - before) as u64);
         for key in listed.iter().skip(before) {
-            ranges.extend(digest::short(*salt, &key.digest));
+            ranges.extend(digest::short_digest(*salt, &key.digest));
         }
     }
 
     fn compare_list(&mut self, low: &Key, high: Option<&Key>, list: &[u8]) {
-        let from = self.compared.lack.len();
-        let theirs = list.as_chunks::<SHORT>().0;
-        let places: BTreeMap<[u8; SHORT], usize> = theirs.iter().copied().zip(from..).collect();
-        self.compared.lack.resize(from + theirs.len(), true);
-        let Self { salt, view, compared, .. } = self;
+        let from = self.comparison.we_lack.len();
+        let peer_digests = list.as_chunks::<SHORT_DIGEST_BYTES>().0;
+        let positions: BTreeMap<[u8; SHORT_DIGEST_BYTES], usize> =
+            peer_digests.iter().copied().zip(from..).collect();
+        self.comparison.we_lack.resize(from + peer_digests.len(), true);
+        let Self { salt, view, comparison, .. } = self;
         view.walk(low, high, &mut |entry| {
-            match places.get(&digest::short(*salt, &entry.record.digest())) {
-                Some(place) => {
-                    if let Some(lack) = compared.lack.get_mut(*place) {
+            match positions.get(&digest::short_digest(*salt, &entry.record.digest())) {
+                Some(position) => {
+                    if let Some(lack) = comparison.we_lack.get_mut(*position) {
                         *lack = false;
                     }
                 }
-                None => compared.ours.push(entry.key()),
+                None => comparison.peer_lacks.push(entry.key()),
             }
             true
         });
     }
 }
 
-/// The shortest key that is after one and not after the next.
-fn parting(before: &Key, at: &Key) -> Key {
+/// Returns the shortest key that is greater than `before` and not greater than `at`.
+fn shortest_separator(before: &Key, at: &Key) -> Key {
     let mut digest = [0; 32];
     if before.wall == at.wall {
         for ((to, from), other) in digest.iter_mut().zip(at.digest.0).zip(before.digest.0) {

@@ -1,8 +1,8 @@
-//! Turn by turn: answers to what the peer asked, and questions of our own.
+//! The turn-based exchange of version 2: each turn responds to the peer's requests and makes new ones.
 
 use super::digest::{self, Offered};
 use super::frame::Turn;
-use super::ranges::{self, Compared};
+use super::ranges::{self, RangeComparison};
 use super::{
     NEWS_MAX, OFFERS_MAX, RANGES_BYTES_MAX, SESSION_BYTES_MAX, Session, Step, SyncError, into_bytes,
 };
@@ -13,48 +13,51 @@ use orbweave_model::Wall;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Where news did not suffice, one session in so many takes no notice of identities, so
-/// that two that look alike hide nothing for good: two peers that reconcile again and again
-/// begin with news. Elsewhere it would bring what is superseded as well, all of it, and two
-/// that look alike hide one another only while the newer one is on one side alone.
-const BLIND_ONE_IN: u64 = 8;
+/// If cursor-based updates did not make the stores equal, one in this many sessions ignores identity tags, so
+/// that a tag collision cannot hide a record forever; peers that reconcile repeatedly always start with
+/// updates. Other sessions always use the tags: ignoring them would also transfer every superseded record,
+/// and a collision hides a record only while just one side has the newer one.
+const IGNORE_TAGS_ONE_IN: u64 = 8;
 
 impl Session {
-    /// The responder's first turn: equal, news, or ranges.
-    pub(super) fn begin(
+    /// Sends the responder's first turn, which reports equality, offers updates, or starts a range
+    /// comparison.
+    pub(super) fn send_first_turn(
         &mut self,
         store: &Store,
         now: Wall,
-        theirs: Option<[u8; 16]>,
-        seen: Option<Mark>,
+        peer_fingerprint: Option<[u8; 16]>,
+        peer_cursor: Option<Mark>,
     ) -> Result<Step, SyncError> {
         let view = store.live_in(self.scope, self.cutoff);
-        let mut reply = Turn { now: Some(self.told(now)), mark: Some(store.mark()), ..Turn::default() };
-        let mut compared = Compared::default();
-        let both_remember = self.remembers_peer();
-        if theirs == Some(digest::of_all(&view.total())?) {
+        let mut reply =
+            Turn { now: Some(self.reported_time(now)), mark: Some(store.mark()), ..Turn::default() };
+        let mut comparison = RangeComparison::default();
+        let has_cursor = self.has_valid_cursor();
+        if peer_fingerprint == Some(digest::total_fingerprint(&view.total())?) {
             reply.equal = Some(true);
-        } else if let Some(news) = news(store, &view, seen).filter(|_| both_remember) {
-            self.unverified = true;
-            reply.seen = self.seen;
-            self.offer(&mut reply, &news, None);
+        } else if let Some(updates) = updates_since(store, &view, peer_cursor).filter(|_| has_cursor) {
+            self.needs_fingerprint_check = true;
+            reply.cursor = self.cursor;
+            self.add_offer(&mut reply, &updates, None);
         } else {
-            compared = ranges::begin(&view, self.salt);
+            comparison = ranges::initial_split(&view, self.salt);
         }
-        Ok(self.send(&view, reply, compared, Vec::new()))
+        Ok(self.send_turn(&view, reply, comparison, Vec::new()))
     }
 
-    /// Whether what this side remembers is of the store that the peer has now.
-    fn remembers_peer(&self) -> bool {
-        matches!((self.seen, self.peer_mark), (Some(seen), Some(mark)) if seen.store == mark.store && seen.upto <= mark.upto)
+    /// Returns whether this side's cursor refers to the peer's current store instance.
+    fn has_valid_cursor(&self) -> bool {
+        matches!((self.cursor, self.peer_mark), (Some(seen), Some(mark)) if seen.store == mark.store && seen.upto <= mark.upto)
     }
 
-    /// Takes a frame of a turn in. The last one is answered when its records are taken in.
-    pub(super) fn hear(&mut self, mut turn: Turn) -> Result<Step, SyncError> {
+    /// Handles one frame of the peer's turn. After the last frame, the caller merges the records and then
+    /// requests the response.
+    pub(super) fn handle_turn_frame(&mut self, mut turn: Turn) -> Result<Step, SyncError> {
         let received = into_bytes(turn.records.take().unwrap_or_default());
-        self.came += received.len();
-        self.records_taken += received.iter().map(Vec::len).sum::<usize>();
-        if self.records_taken > SESSION_BYTES_MAX || self.came > self.asked {
+        self.received_count += received.len();
+        self.record_bytes_received += received.iter().map(Vec::len).sum::<usize>();
+        if self.record_bytes_received > SESSION_BYTES_MAX || self.received_count > self.requested_count {
             return Err(SyncError::TooMuch);
         }
         if turn.more == Some(true) {
@@ -65,22 +68,22 @@ impl Session {
         }
         self.phase = super::Phase::Turns;
         let peer_now = turn.now;
-        self.due = Some(turn);
+        self.pending_turn = Some(turn);
         Ok(Step { received, answer_due: true, peer_now, ..Step::default() })
     }
 
-    pub(super) fn answer_turn(&mut self, store: &Store, turn: Turn) -> Result<Step, SyncError> {
+    pub(super) fn respond_to_turn(&mut self, store: &Store, turn: Turn) -> Result<Step, SyncError> {
         self.turns += 1;
         if self.turns > super::TURNS_MAX {
             return Err(SyncError::Endless);
         }
-        // Fewer came than were asked for: something is left for the next session.
-        self.whole &= self.came == self.asked;
-        (self.came, self.asked) = (0, 0);
-        self.whole |= turn.equal == Some(true);
+        // If fewer records arrived than were requested, the rest is left to the next session.
+        self.is_complete &= self.received_count == self.requested_count;
+        (self.received_count, self.requested_count) = (0, 0);
+        self.is_complete |= turn.equal == Some(true);
         self.peer_mark = self.peer_mark.or(turn.mark);
-        if !turn.asks() {
-            return Ok(self.over(Step::default()));
+        if !turn.expects_response() {
+            return Ok(self.finish(Step::default()));
         }
         let view = store.live_in(self.scope, self.cutoff);
         let (offered, listed) = (std::mem::take(&mut self.offered), std::mem::take(&mut self.listed));
@@ -88,106 +91,121 @@ impl Session {
 
         let offers = self.read_offer(&turn)?;
         let mut wants: Vec<bool> = offers.iter().map(|o| store.find(o.wall, &o.prefix).is_none()).collect();
-        let lacked = turn.lack.as_deref().map_or(Vec::new(), |bits| digest::chosen(&listed, bits));
-        let mut give: Vec<&Entry> = lacked.iter().filter_map(|key| view.get(key)).collect();
-        self.heed_identities(&offers, &mut wants, &mut give);
+        let requested_keys =
+            turn.want_listed.as_deref().map_or(Vec::new(), |bits| digest::select_by_bits(&listed, bits));
+        let mut to_send: Vec<&Entry> = requested_keys.iter().filter_map(|key| view.get(key)).collect();
+        self.skip_superseded(&offers, &mut wants, &mut to_send);
         if let Some(bits) = &turn.want {
-            give.extend(digest::chosen(&offered, bits).iter().filter_map(|key| view.get(key)));
+            to_send.extend(digest::select_by_bits(&offered, bits).iter().filter_map(|key| view.get(key)));
         }
         if turn.offer.is_some() {
-            self.asked += wants.iter().filter(|want| **want).count();
+            self.requested_count += wants.iter().filter(|want| **want).count();
             reply.want = Some(digest::write_bits(&wants).into());
         }
 
-        let mut compared = Compared::default();
+        let mut comparison = RangeComparison::default();
         if let Some(bytes) = &turn.ranges {
-            self.ranges_taken += bytes.len();
-            if self.ranges_taken > RANGES_BYTES_MAX {
+            self.range_bytes_received += bytes.len();
+            if self.range_bytes_received > RANGES_BYTES_MAX {
                 return Err(SyncError::TooMuch);
             }
-            compared = ranges::compare(&view, self.salt, bytes)?;
+            comparison = ranges::compare(&view, self.salt, bytes)?;
         }
-        if turn.seen.is_some() {
-            // The peer began with news: these are ours.
-            self.unverified = true;
-            match news(store, &view, turn.seen) {
-                Some(news) => self.offer(&mut reply, &news, None),
-                None => compared = ranges::begin(&view, self.salt),
+        if turn.cursor.is_some() {
+            // The peer started with its updates, so offer ours.
+            self.needs_fingerprint_check = true;
+            match updates_since(store, &view, turn.cursor) {
+                Some(updates) => self.add_offer(&mut reply, &updates, None),
+                None => comparison = ranges::initial_split(&view, self.salt),
             }
         }
-        if let Some(theirs) = &turn.state {
-            (self.unverified, self.after_news) = (false, true);
-            if theirs[..] == digest::of_all(&view.total())? {
-                (self.whole, reply.equal) = (true, Some(true));
+        if let Some(peer_fingerprint) = &turn.fingerprint {
+            (self.needs_fingerprint_check, self.updates_exchanged) = (false, true);
+            if peer_fingerprint[..] == digest::total_fingerprint(&view.total())? {
+                (self.is_complete, reply.equal) = (true, Some(true));
             } else {
-                compared = ranges::begin(&view, self.salt);
+                comparison = ranges::initial_split(&view, self.salt);
             }
         }
-        let give = give.into_iter().map(|entry| entry.record.bytes().clone()).collect();
-        Ok(self.send(&view, reply, compared, give))
+        let to_send = to_send.into_iter().map(|entry| entry.record.bytes().clone()).collect();
+        Ok(self.send_turn(&view, reply, comparison, to_send))
     }
 
-    /// Completes a turn and sends it.
-    fn send(&mut self, view: &View, mut reply: Turn, compared: Compared, give: Vec<Arc<[u8]>>) -> Step {
-        let Compared { ranges, listed, ours, lack, cut_short } = compared;
-        self.whole &= !cut_short;
-        let open = !ranges.is_empty();
-        if open {
-            self.unverified = false;
+    /// Adds the comparison results and records to a turn, and encodes its frames.
+    fn send_turn(
+        &mut self,
+        view: &View,
+        mut reply: Turn,
+        comparison: RangeComparison,
+        to_send: Vec<Arc<[u8]>>,
+    ) -> Step {
+        let RangeComparison { ranges, listed, peer_lacks, we_lack, truncated } = comparison;
+        self.is_complete &= !truncated;
+        let has_open_ranges = !ranges.is_empty();
+        if has_open_ranges {
+            self.needs_fingerprint_check = false;
             reply.ranges = Some(ranges.into());
         }
         self.listed = listed;
-        if lack.contains(&true) {
-            self.asked += lack.iter().filter(|lack| **lack).count();
-            reply.lack = Some(digest::write_bits(&lack).into());
+        if we_lack.contains(&true) {
+            self.requested_count += we_lack.iter().filter(|we_lack| **we_lack).count();
+            reply.want_listed = Some(digest::write_bits(&we_lack).into());
         }
-        if !ours.is_empty() {
-            self.whole &= ours.len() <= OFFERS_MAX;
-            let ours: Vec<&Entry> = ours.iter().take(OFFERS_MAX).filter_map(|key| view.get(key)).collect();
-            self.offer(&mut reply, &ours, Some(self.salt));
+        if !peer_lacks.is_empty() {
+            self.is_complete &= peer_lacks.len() <= OFFERS_MAX;
+            let peer_lacks: Vec<&Entry> =
+                peer_lacks.iter().take(OFFERS_MAX).filter_map(|key| view.get(key)).collect();
+            self.add_offer(&mut reply, &peer_lacks, Some(self.salt));
         }
-        // All news are told: whether they were all that differed is now to be seen.
-        if self.unverified
-            && !reply.asks()
-            && let Ok(state) = digest::of_all(&view.total())
+        // All updates have been exchanged, so compare total fingerprints to check for other differences.
+        if self.needs_fingerprint_check
+            && !reply.expects_response()
+            && let Ok(fingerprint) = digest::total_fingerprint(&view.total())
         {
-            (self.unverified, self.after_news) = (false, true);
-            reply.state = Some(state.to_vec().into());
+            (self.needs_fingerprint_check, self.updates_exchanged) = (false, true);
+            reply.fingerprint = Some(fingerprint.to_vec().into());
         }
-        let last = !reply.asks();
-        let step = Step { send: self.outbox.frames(reply, give), ranges: open, ..Step::default() };
-        if last { self.over(step) } else { step }
+        let last = !reply.expects_response();
+        let step = Step {
+            send: self.outbox.encode_frames(reply, to_send),
+            ranges: has_open_ranges,
+            ..Step::default()
+        };
+        if last { self.finish(step) } else { step }
     }
 
-    /// The session ended in order.
-    fn over(&self, step: Step) -> Step {
-        Step { finished: true, seen: self.peer_mark.filter(|_| self.whole), ..step }
+    /// Marks the session as successfully finished, and returns the new cursor if no record was left out.
+    fn finish(&self, step: Step) -> Step {
+        Step { finished: true, seen: self.peer_mark.filter(|_| self.is_complete), ..step }
     }
 
-    fn offer(&mut self, reply: &mut Turn, entries: &[&Entry], salt: Option<u64>) {
+    fn add_offer(&mut self, reply: &mut Turn, entries: &[&Entry], salt: Option<u64>) {
         reply.offer = Some(digest::write_offer(entries, salt).into());
         self.offered = entries.iter().map(|entry| entry.key()).collect();
     }
 
     fn read_offer(&mut self, turn: &Turn) -> Result<Vec<Offered>, SyncError> {
         let Some(bytes) = &turn.offer else { return Ok(Vec::new()) };
-        let offers = digest::read_offer(bytes, OFFERS_MAX - self.offers_taken)?;
-        self.offers_taken += offers.len();
+        let offers = digest::read_offer(bytes, OFFERS_MAX - self.offers_received)?;
+        self.offers_received += offers.len();
         Ok(offers)
     }
 
-    /// Of two records of one identity, one on each side, only the newer one travels.
-    fn heed_identities(&self, offers: &[Offered], wants: &mut [bool], give: &mut Vec<&Entry>) {
-        if self.after_news && self.salt.is_multiple_of(BLIND_ONE_IN) {
+    /// Filters both directions so that, if each side has a record with the same identity, only the newer one
+    /// is transferred.
+    fn skip_superseded(&self, offers: &[Offered], wants: &mut [bool], to_send: &mut Vec<&Entry>) {
+        if self.updates_exchanged && self.salt.is_multiple_of(IGNORE_TAGS_ONE_IN) {
             return;
         }
-        let theirs: BTreeMap<_, (Wall, usize)> =
+        let peer_tags: BTreeMap<_, (Wall, usize)> =
             offers.iter().zip(0..).filter_map(|(o, at)| Some((o.tag?, (o.wall, at)))).collect();
-        if theirs.is_empty() {
+        if peer_tags.is_empty() {
             return;
         }
-        give.retain(|entry| {
-            let Some((wall, at)) = theirs.get(&digest::tag(self.salt, entry)) else { return true };
+        to_send.retain(|entry| {
+            let Some((wall, at)) = peer_tags.get(&digest::identity_tag(self.salt, entry)) else {
+                return true;
+            };
             if *wall < entry.record.hlc().wall
                 && let Some(want) = wants.get_mut(*at)
             {
@@ -198,12 +216,13 @@ impl Session {
     }
 }
 
-/// What arrived since a mark on this store, if it is one and that is not too much.
-fn news<'a>(store: &Store, view: &View<'a>, seen: Option<Mark>) -> Option<Vec<&'a Entry>> {
-    let (seen, mark) = (seen?, store.mark());
-    if seen.store != mark.store || seen.upto > mark.upto {
+/// Returns the records that arrived after the peer's cursor, or `None` if the cursor is not valid for this
+/// store or there are too many.
+fn updates_since<'a>(store: &Store, view: &View<'a>, peer_cursor: Option<Mark>) -> Option<Vec<&'a Entry>> {
+    let (peer_cursor, mark) = (peer_cursor?, store.mark());
+    if peer_cursor.store != mark.store || peer_cursor.upto > mark.upto {
         return None;
     }
-    let news: Vec<&Entry> = view.arrived_after(seen.upto).take(NEWS_MAX + 1).collect();
-    (news.len() <= NEWS_MAX).then_some(news)
+    let updates: Vec<&Entry> = view.arrived_after(peer_cursor.upto).take(NEWS_MAX + 1).collect();
+    (updates.len() <= NEWS_MAX).then_some(updates)
 }

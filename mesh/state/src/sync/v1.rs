@@ -16,28 +16,28 @@ use std::sync::Arc;
 
 /// The maximum number of round trips in a session.
 pub(super) const ROUNDS_MAX: u32 = 64;
-/// Digests that one frame may ask for.
+/// Maximum number of digests that one frame may request.
 const WANT_MAX: usize = limit::RECORDS_MAX;
 
-/// Ranges of which none is open: only negentropy's protocol version.
-pub(super) const NOTHING_OPEN: &[u8] = &[0x61];
+/// A message with no ranges left to compare. It contains only negentropy's protocol version.
+pub(super) const NO_OPEN_RANGES: &[u8] = &[0x61];
 
-/// One side of a session of version 1, after its hello.
+/// One side of a version 1 session, after the hello.
 pub(super) struct Session {
     initiator: bool,
-    /// The bodies are what is missing.
-    closing: bool,
+    /// Whether the comparison is complete and only the records remain to be exchanged.
+    awaiting_records: bool,
     rounds: u32,
     negentropy: Negentropy<'static, NegentropyStorageVector>,
-    /// What the store held when the session began, in order of digest.
+    /// The store's records at the start of the session, ordered by digest.
     snapshot: Vec<(Hash, Arc<[u8]>)>,
-    /// Digests that the peer turned out to lack, and those that we do.
+    /// Digests of the records that the peer lacks.
     peer_lacks: Vec<Hash>,
     we_lack: Vec<Hash>,
 }
 
 impl Session {
-    /// A side that compares what its store holds at `cutoff`.
+    /// Creates a session that compares the records that are unexpired at `cutoff`.
     pub fn new(store: &Store, cutoff: Wall, initiator: bool) -> Result<Self, SyncError> {
         let mut storage = NegentropyStorageVector::with_capacity(store.len());
         let (mut snapshot, mut failed) = (Vec::with_capacity(store.len()), None);
@@ -58,10 +58,10 @@ impl Session {
             negentropy.set_initiator();
         }
         let (peer_lacks, we_lack) = (Vec::new(), Vec::new());
-        Ok(Self { initiator, closing: false, rounds: 0, negentropy, snapshot, peer_lacks, we_lack })
+        Ok(Self { initiator, awaiting_records: false, rounds: 0, negentropy, snapshot, peer_lacks, we_lack })
     }
 
-    /// Begins a session of version 1, with its hello.
+    /// Starts a version 1 session, and returns it with its hello.
     pub fn initiate(store: &Store, now: Wall) -> Result<(Self, Frame), SyncError> {
         let mut session = Self::new(store, now, false)?;
         session.initiator = true;
@@ -72,20 +72,22 @@ impl Session {
             cutoff: now,
             ranges,
             mark: None,
-            seen: None,
+            cursor: None,
             salt: None,
             scope: None,
         };
         Ok((session, hello))
     }
 
-    /// Takes one frame of the peer, the hello aside.
-    pub fn step(&mut self, now: Wall, frame: Frame) -> Result<Step, SyncError> {
-        match (self.initiator, self.closing, frame) {
+    /// Handles any frame from the peer other than the hello.
+    pub fn handle_frame(&mut self, now: Wall, frame: Frame) -> Result<Step, SyncError> {
+        match (self.initiator, self.awaiting_records, frame) {
             (true, false, Frame::Ranges { now: peer_now, ranges }) => self.compare(now, &ranges, peer_now),
-            (false, false, Frame::Ranges { now: peer_now, ranges }) => self.answer(now, &ranges, peer_now),
+            (false, false, Frame::Ranges { now: peer_now, ranges }) => {
+                self.respond_to_ranges(now, &ranges, peer_now)
+            }
             (false, false, Frame::Records { records, want, last }) => {
-                let send = if last { self.records(&want, Vec::new()) } else { Vec::new() };
+                let send = if last { self.record_frames(&want, Vec::new()) } else { Vec::new() };
                 Ok(Step { send, received: into_bytes(records), finished: last, ..Step::default() })
             }
             (true, true, Frame::Records { records, last, .. }) => {
@@ -95,38 +97,41 @@ impl Session {
         }
     }
 
-    /// The responder's answer to the ranges of a hello, or of a later frame.
-    pub fn answer(&mut self, now: Wall, query: &[u8], peer_now: Wall) -> Result<Step, SyncError> {
+    /// Responds, as the responder, to the ranges in a hello or a later frame.
+    pub fn respond_to_ranges(&mut self, now: Wall, query: &[u8], peer_now: Wall) -> Result<Step, SyncError> {
         self.count_round()?;
         let ranges = self.negentropy.reconcile(query).map_err(ranges_error)?;
         let send = vec![wire::encode(&Frame::Ranges { now, ranges: ranges.into() })];
         Ok(Step { send, peer_now: Some(peer_now), ..Step::default() })
     }
 
-    fn compare(&mut self, now: Wall, answer: &[u8], peer_now: Wall) -> Result<Step, SyncError> {
+    fn compare(&mut self, now: Wall, response: &[u8], peer_now: Wall) -> Result<Step, SyncError> {
         self.count_round()?;
         let (mut have, mut need) = (Vec::new(), Vec::new());
-        let open = self.negentropy.reconcile_with_ids(answer, &mut have, &mut need).map_err(ranges_error)?;
+        let open =
+            self.negentropy.reconcile_with_ids(response, &mut have, &mut need).map_err(ranges_error)?;
         self.peer_lacks.extend(have.into_iter().map(|id| Hash(id.to_bytes())));
         self.we_lack.extend(need.into_iter().map(|id| Hash(id.to_bytes())));
         self.we_lack.truncate(WANT_MAX);
         let send = match open {
             Some(ranges) => vec![wire::encode(&Frame::Ranges { now, ranges: ranges.into() })],
             None => {
-                self.closing = true;
-                let (give, want) = (std::mem::take(&mut self.peer_lacks), std::mem::take(&mut self.we_lack));
-                self.records(&give, want)
+                self.awaiting_records = true;
+                let (to_send, want) =
+                    (std::mem::take(&mut self.peer_lacks), std::mem::take(&mut self.we_lack));
+                self.record_frames(&to_send, want)
             }
         };
         Ok(Step { send, peer_now: Some(peer_now), ..Step::default() })
     }
 
-    /// The bodies of these digests in frames of bounded size; the last frame asks for `want`.
-    fn records(&self, give: &[Hash], want: Vec<Hash>) -> Vec<Vec<u8>> {
+    /// Encodes the records with the digests `to_send` as frames of limited size. The last frame requests
+    /// `want`.
+    fn record_frames(&self, to_send: &[Hash], want: Vec<Hash>) -> Vec<Vec<u8>> {
         let (mut frames, mut records, mut size, mut total) = (Vec::new(), Vec::new(), 0, 0);
-        // Each once, however often it was asked for.
-        let give: BTreeSet<&Hash> = give.iter().take(WANT_MAX).collect();
-        let held = give.into_iter().filter_map(|digest| {
+        // Send each record once, even if it was requested repeatedly.
+        let to_send: BTreeSet<&Hash> = to_send.iter().take(WANT_MAX).collect();
+        let held = to_send.into_iter().filter_map(|digest| {
             let at = self.snapshot.binary_search_by_key(digest, |(d, _)| *d).ok()?;
             Some(&self.snapshot[at].1)
         });
@@ -153,14 +158,14 @@ impl Session {
     }
 }
 
-/// What version 2 begins with, so that version 1 understands it as well: one range
-/// over everything.
+/// Encodes a single range over all records. The version 2 hello contains it, so that version 1 peers
+/// understand the hello too.
 pub(super) fn one_range(fingerprint: [u8; 16]) -> Vec<u8> {
-    // Protocol version; no upper bound, no bytes of an id; a fingerprint.
+    // Protocol version; no upper bound; empty ID prefix; fingerprint mode.
     [&[0x61, 0, 0, 1][..], &fingerprint].concat()
 }
 
-/// The fingerprint of [`one_range`].
+/// Extracts the fingerprint from a message encoded by [`one_range`].
 pub(super) fn fingerprint_of(ranges: &[u8]) -> Option<[u8; 16]> {
     ranges.strip_prefix(&[0x61, 0, 0, 1])?.try_into().ok()
 }

@@ -1,7 +1,7 @@
-//! The bytes of every wire type, pinned. A change here is a change of the protocol:
-//! nodes of the version before must still read it. `UPDATE_GOLDEN=1` writes the files anew.
+//! Golden tests for every wire type. A change here changes the protocol, and nodes of the previous version
+//! must still be able to read it. `UPDATE_GOLDEN=1` regenerates the files.
 
-use crate::{MESH, key, open, record, signed};
+use crate::{MESH, key, open, record, signed_envelope};
 use orbweave_golden::pinned;
 use orbweave_model::{Hlc, Wall};
 use orbweave_state::record::{Record, RecordKind};
@@ -12,16 +12,16 @@ use orbweave_trust::{Domain, Strict};
 const NOW: Wall = Wall(1_800_000_000_000);
 
 #[test]
-fn the_record_is_as_it_always_was() {
-    let golden = pinned!("record", &signed(1, RecordKind::WORKLOAD, "hello", NOW.0, 2, b"body"));
+fn the_record_encoding_is_unchanged() {
+    let golden = pinned!("record", &signed_envelope(1, RecordKind::WORKLOAD, "hello", NOW.0, 2, b"body"));
     let record = open(&golden);
     assert_eq!((record.id().key.as_str(), record.body()), ("hello", &b"body"[..]));
     assert_eq!(record.hlc(), Hlc { wall: NOW, count: 2 });
 }
 
 #[test]
-fn a_record_with_a_key_of_a_newer_version_is_read_and_keeps_its_bytes() {
-    let old = signed(1, RecordKind(200), "hello", NOW.0, 2, b"body");
+fn a_record_with_an_unknown_field_is_decoded_and_keeps_its_bytes() {
+    let old = signed_envelope(1, RecordKind(200), "hello", NOW.0, 2, b"body");
     let mut payload = minicbor::Decoder::new(&old[1..]).bytes().unwrap().to_vec();
     payload[0] += 1;
     minicbor::Encoder::new(&mut payload).u8(99).unwrap().str("of a later version").unwrap();
@@ -33,7 +33,7 @@ fn a_record_with_a_key_of_a_newer_version_is_read_and_keeps_its_bytes() {
     assert_eq!((&record.bytes()[..], record.body()), (&newer[..], &b"body"[..]));
 }
 
-/// Two stores that differ a little.
+/// Returns two stores that differ slightly.
 fn stores() -> (Store, Store) {
     let (mut a, mut b) = (Store::new(7), Store::new(8));
     for store in [&mut a, &mut b] {
@@ -46,7 +46,7 @@ fn stores() -> (Store, Store) {
 
 #[test]
 #[expect(deprecated, reason = "it tests version 1")]
-fn the_frames_of_version_1_are_as_they_always_were() {
+fn version_1_frames_are_unchanged() {
     let (a, b) = stores();
     let opening = Opening { speaks: WireVersion::Previous, ..Opening::default() };
     let (mut first, hello) = Session::initiate(&a, NOW, opening).unwrap();
@@ -63,8 +63,8 @@ fn the_frames_of_version_1_are_as_they_always_were() {
     assert!(step.finished && step.received.len() == 1);
 }
 
-/// The frames of one session, pinned: each side's turn by its number.
-fn pin_session(name: &str, a: &mut Store, b: &mut Store, openings: [Opening; 2]) {
+/// Checks each frame of a session against a golden file named by its turn number.
+fn assert_golden_session(name: &str, a: &mut Store, b: &mut Store, openings: [Opening; 2]) {
     let (mut first, mut frame) = Session::initiate(a, NOW, openings[0]).unwrap();
     let mut second = Session::respond(openings[1]);
     for turn in 0.. {
@@ -86,20 +86,20 @@ fn pin_session(name: &str, a: &mut Store, b: &mut Store, openings: [Opening; 2])
 }
 
 #[test]
-fn the_frames_of_version_2_are_as_they_always_were() {
+fn version_2_frames_are_unchanged() {
     let salted = |seen| Opening { seen, salt: 5, ..Opening::default() };
     let (mut a, mut b) = stores();
-    pin_session("ranges", &mut a, &mut b, [salted(None); 2]);
-    pin_session("equal", &mut a, &mut b, [salted(None); 2]);
+    assert_golden_session("ranges", &mut a, &mut b, [salted(None); 2]);
+    assert_golden_session("equal", &mut a, &mut b, [salted(None); 2]);
     let seen = [salted(Some(b.mark())), salted(Some(a.mark()))];
     a.merge(record(1, "left", 5, b"newer"));
     b.merge(record(2, "more", 6, b"news"));
-    pin_session("news", &mut a, &mut b, seen);
+    assert_golden_session("news", &mut a, &mut b, seen);
     assert!(crate::exchange::equal(&a, &b));
 }
 
 #[test]
-fn a_frame_with_a_key_of_a_newer_version_is_understood() {
+fn a_frame_with_an_unknown_field_is_accepted() {
     let store = Store::default();
     let (_, hello) = Session::initiate(&store, NOW, Opening::default()).unwrap();
     let mut newer = hello;

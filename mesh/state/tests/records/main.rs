@@ -1,13 +1,13 @@
-//! Records, their store and reconciliation, by subject.
+//! Integration tests of records, the record store and reconciliation, grouped by subject.
 
 mod exchange;
-mod flips;
 mod golden;
-mod liars;
+mod malicious;
 mod mesh;
 mod scoped;
 mod store;
 mod sync;
+mod tamper;
 mod zones;
 
 use orbweave_model::{Hlc, MeshId, Wall};
@@ -20,7 +20,7 @@ pub(crate) fn key(seed: u8) -> SecretKey {
     SecretKey::from_bytes([seed; 32])
 }
 
-pub(crate) fn signed(
+pub(crate) fn signed_envelope(
     author: u8,
     kind: RecordKind,
     name: &str,
@@ -32,9 +32,9 @@ pub(crate) fn signed(
 }
 
 pub(crate) fn record(author: u8, name: &str, wall: u64, body: &[u8]) -> Record {
-    open(&signed(author, RecordKind::WORKLOAD, name, wall, 0, body))
+    open(&signed_envelope(author, RecordKind::WORKLOAD, name, wall, 0, body))
 }
 
 pub(crate) fn open(bytes: &[u8]) -> Record {
-    Record::open(bytes, MESH, &Strict).expect("a record of ours")
+    Record::open(bytes, MESH, &Strict).expect("a valid record")
 }

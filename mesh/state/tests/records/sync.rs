@@ -1,6 +1,6 @@
-//! Reconciliation: two stores end with the same records, at a cost that follows the difference.
+//! Tests that reconciliation makes two stores equal, at a cost proportional to their difference.
 
-use crate::exchange::{NOW, Side, equal, reconcile, session};
+use crate::exchange::{NOW, Side, equal, reconcile, run_session};
 use crate::{MESH, open, record};
 use orbweave_model::Wall;
 use orbweave_state::record::Record;
@@ -18,7 +18,7 @@ fn store(names: impl IntoIterator<Item = u32>, wall: u64, body: &[u8]) -> Store 
 }
 
 #[test]
-fn equal_stores_find_it_out_in_one_round_trip_of_less_than_200_bytes() {
+fn equal_stores_finish_in_one_round_trip_of_less_than_200_bytes() {
     for count in [0, 1, 10, 1_000, 5_000] {
         let (mut a, mut b) = (store(0..count, 1, b"x"), store(0..count, 1, b"x"));
         let cost = reconcile(&mut a, &mut b);
@@ -28,27 +28,27 @@ fn equal_stores_find_it_out_in_one_round_trip_of_less_than_200_bytes() {
 }
 
 #[test]
-fn what_arrived_since_the_last_session_comes_without_ranges_and_costs_little_beside_itself() {
+fn updates_since_the_last_session_need_no_ranges_and_little_overhead() {
     let (a, b) = (store(0..1_000, 1, b"x"), store(0..1_000, 1, b"x"));
     let (mut a, mut b) = (Side::new(1, a), Side::new(2, b));
-    session(&mut a, &mut b, NOW, 1, usize::MAX);
+    run_session(&mut a, &mut b, NOW, 1, usize::MAX);
     for n in 0..100_u32 {
-        // New ones, and ones that supersede, on both sides.
+        // Side a supersedes existing records, and side b adds new ones.
         a.store.merge(record(1, &format!("w{}", n * 3), 10 + u64::from(n), &[1; 200]));
         b.store.merge(record(1, &format!("x{n}"), 10 + u64::from(n), &[2; 200]));
     }
-    let cost = session(&mut a, &mut b, NOW, 3, usize::MAX);
+    let cost = run_session(&mut a, &mut b, NOW, 3, usize::MAX);
     println!("100 changes on each side: {cost:?}");
-    assert!(cost.ended && !cost.ranges && cost.turns <= 8, "{cost:?}");
+    assert!(cost.completed && !cost.used_ranges && cost.turns <= 8, "{cost:?}");
     assert!(equal(&a.store, &b.store) && a.store.len() == 1_100);
-    assert!(cost.bytes * 10 < cost.records * 11, "{cost:?}");
-    // And the one after that finds nothing to do.
-    let cost = session(&mut b, &mut a, NOW, 5, usize::MAX);
-    assert!(cost.ended && cost.frames == 2 && cost.bytes < 200, "{cost:?}");
+    assert!(cost.bytes * 10 < cost.record_bytes * 11, "{cost:?}");
+    // The next session finds no difference.
+    let cost = run_session(&mut b, &mut a, NOW, 5, usize::MAX);
+    assert!(cost.completed && cost.frames == 2 && cost.bytes < 200, "{cost:?}");
 }
 
 #[test]
-fn of_two_records_of_one_identity_only_the_newer_one_travels_between_strangers() {
+fn without_cursors_only_the_newer_record_of_an_identity_is_transferred() {
     for salt in 1..=16 {
         let (a, b) = (store(0..300, 1, b"x"), store(0..300, 1, b"x"));
         let (mut a, mut b) = (Side::new(1, a), Side::new(2, b));
@@ -56,38 +56,38 @@ fn of_two_records_of_one_identity_only_the_newer_one_travels_between_strangers()
             let side = if n % 2 == 0 { &mut a } else { &mut b };
             side.store.merge(record(1, &format!("w{}", n * 7), 2 + n, &[7; 300]));
         }
-        let cost = session(&mut a, &mut b, NOW, salt, usize::MAX);
-        assert!(cost.ended && equal(&a.store, &b.store));
+        let cost = run_session(&mut a, &mut b, NOW, salt, usize::MAX);
+        assert!(cost.completed && equal(&a.store, &b.store));
         let newer: usize = a.store.iter().filter(|r| r.body().len() == 300).map(|r| r.bytes().len()).sum();
-        assert_eq!(cost.records, newer, "salt {salt}: {cost:?}");
+        assert_eq!(cost.record_bytes, newer, "salt {salt}: {cost:?}");
     }
 }
 
 #[test]
-fn where_news_did_not_suffice_one_session_in_eight_brings_what_identities_might_hide() {
-    let mut blind = Vec::new();
+fn one_session_in_eight_ignores_identity_tags_if_updates_did_not_suffice() {
+    let mut salts_ignoring_tags = Vec::new();
     for salt in 1..=16 {
         let (a, b) = (store(0..300, 1, b"x"), store(0..300, 1, b"x"));
         let (mut a, mut b) = (Side::new(1, a), Side::new(2, b));
-        session(&mut a, &mut b, NOW, 1, usize::MAX);
-        // A cursor passes what its owner refuses.
+        run_session(&mut a, &mut b, NOW, 1, usize::MAX);
+        // A cursor advances past records that its owner rejects.
         b.store.merge(record(1, "w7", 2, &[7; 300]));
-        a.refuses = Some(Wall(2));
-        session(&mut a, &mut b, NOW, 3, usize::MAX);
-        a.refuses = None;
-        let cost = session(&mut b, &mut a, NOW, salt, usize::MAX);
-        assert!(cost.ended && equal(&a.store, &b.store));
+        a.rejects_from = Some(Wall(2));
+        run_session(&mut a, &mut b, NOW, 3, usize::MAX);
+        a.rejects_from = None;
+        let cost = run_session(&mut b, &mut a, NOW, salt, usize::MAX);
+        assert!(cost.completed && equal(&a.store, &b.store));
         let newer = b.store.iter().find(|r| r.body().len() == 300).map_or(0, |r| r.bytes().len());
-        assert!(cost.ranges && cost.records >= newer, "salt {salt}: {cost:?}");
-        if cost.records > newer {
-            blind.push(salt);
+        assert!(cost.used_ranges && cost.record_bytes >= newer, "salt {salt}: {cost:?}");
+        if cost.record_bytes > newer {
+            salts_ignoring_tags.push(salt);
         }
     }
-    assert_eq!(blind, [8, 16]);
+    assert_eq!(salts_ignoring_tags, [8, 16]);
 }
 
 #[test]
-fn of_a_thousand_records_ten_that_differ_cost_little_more_than_themselves() {
+fn ten_differences_in_a_thousand_records_need_little_overhead() {
     let (mut a, mut b) = (store(0..1_000, 1, b"x"), store(0..1_000, 1, b"x"));
     for n in 0..10 {
         let side = if n % 2 == 0 { &mut a } else { &mut b };
@@ -100,7 +100,7 @@ fn of_a_thousand_records_ten_that_differ_cost_little_more_than_themselves() {
 }
 
 #[test]
-fn many_large_records_come_in_several_frames() {
+fn many_large_records_are_sent_in_several_frames() {
     let (mut a, mut b) = (store(0..40, 1, &[7; 40_000]), store(40..70, 1, &[8; 40_000]));
     let cost = reconcile(&mut a, &mut b);
     assert!(equal(&a, &b) && a.len() == 70);
@@ -108,7 +108,7 @@ fn many_large_records_come_in_several_frames() {
 }
 
 #[test]
-fn a_frame_out_of_turn_or_malformed_ends_the_session() {
+fn an_unexpected_or_malformed_frame_ends_the_session() {
     let full = store(0..5, 1, b"x");
     let (_, hello) = Session::initiate(&full, NOW, Opening::default()).unwrap();
     let ranges = Session::respond(Opening::default()).handle(&full, NOW, &hello).unwrap().send.remove(0);
@@ -116,9 +116,13 @@ fn a_frame_out_of_turn_or_malformed_ends_the_session() {
         Session::respond(Opening::default()).handle(&full, NOW, &ranges).err(),
         Some(SyncError::OutOfTurn)
     );
-    let (mut begun, _) = Session::initiate(&full, NOW, Opening::default()).unwrap();
-    assert_eq!(begun.handle(&full, NOW, &hello).err(), Some(SyncError::OutOfTurn));
-    assert_eq!(begun.handle(&full, NOW, &ranges).err(), Some(SyncError::OutOfTurn), "over is over");
+    let (mut initiator, _) = Session::initiate(&full, NOW, Opening::default()).unwrap();
+    assert_eq!(initiator.handle(&full, NOW, &hello).err(), Some(SyncError::OutOfTurn));
+    assert_eq!(
+        initiator.handle(&full, NOW, &ranges).err(),
+        Some(SyncError::OutOfTurn),
+        "an ended session rejects frames"
+    );
     for bad in [&b""[..], b"\xff", b"\x82\x00", b"\x82\x09\xa0", &[&hello[..], b"\0"].concat()] {
         assert!(
             matches!(Session::respond(Opening::default()).handle(&full, NOW, bad), Err(SyncError::Wire(_))),
@@ -153,10 +157,10 @@ proptest! {
         let of = |id, extra: std::ops::Range<u32>, old| {
             #[expect(deprecated, reason = "it tests version 1")]
             let speaks = if old { WireVersion::Previous } else { WireVersion::Current };
-            Side { speaks, ..Side::new(id, store((0..both).chain(extra), 1, b"x")) }
+            Side { wire_version: speaks, ..Side::new(id, store((0..both).chain(extra), 1, b"x")) }
         };
         let (mut a, mut b) = (of(1, 100..100 + left, first_is_old), of(2, 200..200 + right, second_is_old));
-        let cost = session(&mut a, &mut b, NOW, 1, usize::MAX);
+        let cost = run_session(&mut a, &mut b, NOW, 1, usize::MAX);
         prop_assert!(equal(&a.store, &b.store), "{:?}", cost);
     }
 
@@ -189,7 +193,7 @@ proptest! {
 }
 
 #[test]
-fn a_record_is_opened_as_it_was_signed() {
+fn reopening_a_record_preserves_its_digest() {
     let original = record(3, "a", 5, b"body");
     assert_eq!(open(original.bytes()).digest(), original.digest());
 }

@@ -1,19 +1,19 @@
-//! Stores of two zones compare what is for the whole mesh, and nothing else.
+//! Tests that stores in different zones compare only mesh-wide records.
 
-use crate::exchange::{NOW, Side, live, session};
-use crate::{key, open, signed};
+use crate::exchange::{NOW, Side, live_digests, run_session};
+use crate::{key, open, signed_envelope};
 use orbweave_model::Wall;
 use orbweave_state::record::{Record, RecordKind, Scope};
 use orbweave_state::store::{NODE_RECORD_LIFE, SUMMARY_LIFE, Store};
 use orbweave_state::sync::{Opening, Session, SyncError, WireVersion};
 use proptest::prelude::*;
 
-/// A record of any kind by one of a few authors, not yet expired.
+/// Generates an unexpired record of any kind, signed by one of a few authors.
 fn any_record() -> impl Strategy<Value = Record> {
     (1..9_u8, 1..4_u8, 0..6_u32, 0..1_000_u64).prop_map(|(kind, author, name, ago)| {
         let own = [RecordKind::NODE, RecordKind::SUMMARY].contains(&RecordKind(kind));
         let name = if own { key(author).public().to_string() } else { format!("n{name}") };
-        open(&signed(author, RecordKind(kind), &name, NOW.0 - ago, 0, b"x"))
+        open(&signed_envelope(author, RecordKind(kind), &name, NOW.0 - ago, 0, b"x"))
     })
 }
 
@@ -25,7 +25,7 @@ fn side(id: u8, records: Vec<Record>, scope: Scope) -> Side {
     Side { scope, ..Side::new(id, store) }
 }
 
-fn of(store: &Store, scope: Scope) -> Vec<&Record> {
+fn records_in_scope(store: &Store, scope: Scope) -> Vec<&Record> {
     store.iter().filter(|record| record.id().kind.scope() == scope).collect()
 }
 
@@ -38,20 +38,20 @@ proptest! {
         salt in any::<u64>(),
     ) {
         let (mut a, mut b) = (side(1, ours, Scope::Mesh), side(2, theirs, Scope::Mesh));
-        let before = (of(&a.store, Scope::Zone).len(), of(&b.store, Scope::Zone).len());
-        let cost = session(&mut a, &mut b, NOW, salt >> 1, usize::MAX);
-        prop_assert!(cost.ended);
-        let mesh = |side: &Side| of(&side.store, Scope::Mesh).iter().map(|r| r.digest()).collect::<Vec<_>>();
+        let before = (records_in_scope(&a.store, Scope::Zone).len(), records_in_scope(&b.store, Scope::Zone).len());
+        let cost = run_session(&mut a, &mut b, NOW, salt >> 1, usize::MAX);
+        prop_assert!(cost.completed);
+        let mesh = |side: &Side| records_in_scope(&side.store, Scope::Mesh).iter().map(|r| r.digest()).collect::<Vec<_>>();
         prop_assert_eq!(mesh(&a), mesh(&b));
-        prop_assert_eq!(before, (of(&a.store, Scope::Zone).len(), of(&b.store, Scope::Zone).len()));
-        // What came since is news, of which the zone's own is none.
+        prop_assert_eq!(before, (records_in_scope(&a.store, Scope::Zone).len(), records_in_scope(&b.store, Scope::Zone).len()));
+        // Later records are sent as updates, except for zone-local ones.
         for record in more {
             a.store.merge(record);
         }
-        let cost = session(&mut b, &mut a, NOW, salt >> 2, usize::MAX);
-        prop_assert!(cost.ended);
+        let cost = run_session(&mut b, &mut a, NOW, salt >> 2, usize::MAX);
+        prop_assert!(cost.completed);
         prop_assert_eq!(mesh(&a), mesh(&b));
-        prop_assert_eq!(before.1, of(&b.store, Scope::Zone).len());
+        prop_assert_eq!(before.1, records_in_scope(&b.store, Scope::Zone).len());
     }
 
     #[test]
@@ -61,8 +61,8 @@ proptest! {
     ) {
         let store = side(1, records, Scope::Mesh).store;
         let cutoff = Wall(NOW.0 + later);
-        let holds = live(&store, cutoff);
-        let mesh = of(&store, Scope::Mesh).into_iter().filter(|r| holds.contains(&r.digest())).count();
+        let holds = live_digests(&store, cutoff);
+        let mesh = records_in_scope(&store, Scope::Mesh).into_iter().filter(|r| holds.contains(&r.digest())).count();
         prop_assert_eq!(store.live_in(Scope::Mesh, cutoff).total().count, mesh as u64);
         prop_assert_eq!(store.live(cutoff).total().count, holds.len() as u64);
     }
@@ -70,36 +70,36 @@ proptest! {
 
 #[test]
 #[expect(deprecated, reason = "it tests version 1")]
-fn who_wants_to_compare_more_than_is_for_the_mesh_is_refused() {
+fn a_remote_peer_that_compares_zone_local_records_is_rejected() {
     let store = side(1, Vec::new(), Scope::Zone).store;
     let scoped = |scope, speaks| Opening { scope, speaks, ..Opening::default() };
     let (_, hello) = Session::initiate(&store, NOW, scoped(Scope::Zone, WireVersion::Current)).unwrap();
     let mut other = Session::respond(scoped(Scope::Mesh, WireVersion::Current));
     assert_eq!(other.handle(&store, NOW, &hello).unwrap_err(), SyncError::OutOfScope);
-    // The version before knows no zones: it is heard by nobody of another.
+    // The previous version has no zones, so nodes in other zones reject it.
     let (_, hello) = Session::initiate(&store, NOW, scoped(Scope::Zone, WireVersion::Previous)).unwrap();
     let mut other = Session::respond(scoped(Scope::Mesh, WireVersion::Current));
     assert_eq!(other.handle(&store, NOW, &hello).unwrap_err(), SyncError::OutOfScope);
-    let begun = Session::initiate(&store, NOW, scoped(Scope::Mesh, WireVersion::Previous));
-    assert_eq!(begun.err(), Some(SyncError::OutOfScope));
-    // Less is granted.
+    let initiated = Session::initiate(&store, NOW, scoped(Scope::Mesh, WireVersion::Previous));
+    assert_eq!(initiated.err(), Some(SyncError::OutOfScope));
+    // A narrower scope is accepted.
     let (_, hello) = Session::initiate(&store, NOW, scoped(Scope::Mesh, WireVersion::Current)).unwrap();
     let mut other = Session::respond(scoped(Scope::Zone, WireVersion::Current));
     assert!(other.handle(&store, NOW, &hello).unwrap().finished);
 }
 
 #[test]
-fn an_allotment_lives_with_its_gateways_summary_and_not_with_its_node_record() {
-    let own = |kind, wall| open(&signed(1, kind, &key(1).public().to_string(), wall, 0, b""));
-    let allotment = open(&signed(1, RecordKind::ALLOTMENT, "w", 10, 0, b""));
-    let life = |ms: u64, life: std::time::Duration| Wall(ms + life.as_millis() as u64);
+fn a_zone_assignment_expires_with_its_gateways_summary_and_not_with_its_node_record() {
+    let own = |kind, wall| open(&signed_envelope(1, kind, &key(1).public().to_string(), wall, 0, b""));
+    let assignment = open(&signed_envelope(1, RecordKind::ALLOTMENT, "w", 10, 0, b""));
+    let ttl = |ms: u64, ttl: std::time::Duration| Wall(ms + ttl.as_millis() as u64);
     let mut store = Store::default();
-    store.merge(allotment.clone());
+    store.merge(assignment.clone());
     store.merge(own(RecordKind::NODE, 900));
-    assert_eq!(store.expires(&allotment), Some(life(10, SUMMARY_LIFE)));
+    assert_eq!(store.expires(&assignment), Some(ttl(10, SUMMARY_LIFE)));
     store.merge(own(RecordKind::SUMMARY, 500));
-    assert_eq!(store.expires(&allotment), Some(life(500, SUMMARY_LIFE)));
+    assert_eq!(store.expires(&assignment), Some(ttl(500, SUMMARY_LIFE)));
     assert!(NODE_RECORD_LIFE < SUMMARY_LIFE);
-    let gone = store.expire(life(500, SUMMARY_LIFE), &key(9).public(), |_| false);
-    assert_eq!(gone.len(), 3);
+    let removed = store.expire(ttl(500, SUMMARY_LIFE), &key(9).public(), |_| false);
+    assert_eq!(removed.len(), 3);
 }

@@ -1,5 +1,5 @@
-//! Dead Simple Signing Envelope (<https://github.com/secure-systems-lab/dsse>): what is
-//! signed, the exact CBOR that travels here, and the JSON that other tools read.
+//! Dead Simple Signing Envelope (DSSE, <https://github.com/secure-systems-lab/dsse>): the signed bytes, the
+//! canonical CBOR form used within a mesh, and the JSON form used by other tools.
 
 use super::ReleaseStatement;
 use crate::envelope::{EnvelopeError, SignedBy};
@@ -9,31 +9,31 @@ use orbweave_model::wire::{self, WireError};
 use orbweave_model::{PublicKey, Signature, limit};
 use serde::{Deserialize, Serialize};
 
-/// An envelope as JSON: base64, and room to breathe.
+/// Maximum size of an envelope in JSON, which allows for base64 and whitespace.
 pub const DSSE_JSON_BYTES_MAX: usize = 4 * limit::RELEASE_BYTES_MAX;
 
-const WHAT: &str = "the release";
+const ERROR_SUBJECT: &str = "the release";
 
-/// Why an envelope could not be brought from one form into the other.
+/// An error in converting an envelope between CBOR and JSON.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DsseError {
-    /// Not the bytes of an envelope.
+    /// The bytes are not a valid envelope.
     #[error(transparent)]
     Wire(#[from] WireError),
-    /// Not the JSON of one.
-    #[error("this is no DSSE envelope in JSON: {0}")]
+    /// The text is not a DSSE envelope in JSON.
+    #[error("not a valid DSSE envelope in JSON: {0}")]
     Json(String),
-    /// A field is not what DSSE or this mesh asks for.
+    /// A field does not meet the requirements of DSSE or of the mesh.
     #[error("the DSSE envelope's {field} is not {expected}")]
     Field {
-        /// Which field.
+        /// Name of the invalid field.
         field: &'static str,
-        /// What it must be.
+        /// Description of the expected value.
         expected: &'static str,
     },
 }
 
-/// The envelope as it travels in a mesh.
+/// A DSSE envelope in the CBOR form used within a mesh.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(array)]
 pub(crate) struct Envelope {
@@ -47,16 +47,16 @@ pub(crate) struct Envelope {
 }
 
 impl Envelope {
-    /// Reads an envelope with the one signature that a release has. It is not checked yet.
+    /// Decodes a release's envelope, which must have exactly one signature. The signature is not verified.
     pub fn read(bytes: &[u8]) -> Result<(Self, SignedBy), EnvelopeError> {
-        let envelope: Self = wire::decode_exact(WHAT, bytes, limit::RELEASE_BYTES_MAX)?;
+        let envelope: Self = wire::decode_exact(ERROR_SUBJECT, bytes, limit::RELEASE_BYTES_MAX)?;
         match envelope.signatures.as_slice() {
-            [] => Err(EnvelopeError::Unsigned { what: WHAT }),
-            [by] => {
-                let by = by.clone();
-                Ok((envelope, by))
+            [] => Err(EnvelopeError::Unsigned { what: ERROR_SUBJECT }),
+            [signed_by] => {
+                let signed_by = signed_by.clone();
+                Ok((envelope, signed_by))
             }
-            more => Err(EnvelopeError::TooManySignatures { what: WHAT, count: more.len(), max: 1 }),
+            more => Err(EnvelopeError::TooManySignatures { what: ERROR_SUBJECT, count: more.len(), max: 1 }),
         }
     }
 }
@@ -71,65 +71,71 @@ struct JsonEnvelope {
 
 #[derive(Serialize, Deserialize)]
 struct JsonSignature {
-    /// An optional hint. This mesh writes the public key in hexadecimal digits.
+    /// Optional key hint. Orbweave writes the public key in hexadecimal.
     keyid: Option<String>,
     sig: String,
 }
 
-/// The envelope in DSSE's own JSON, for other tools. The signature is not checked.
+/// Converts an envelope to DSSE's JSON form, for other tools. The signature is not verified.
 pub fn to_dsse_json(envelope: &[u8]) -> Result<String, DsseError> {
-    let envelope: Envelope = wire::decode_exact(WHAT, envelope, limit::RELEASE_BYTES_MAX)?;
+    let envelope: Envelope = wire::decode_exact(ERROR_SUBJECT, envelope, limit::RELEASE_BYTES_MAX)?;
     let json = JsonEnvelope {
         payload_type: envelope.payload_type,
         payload: BASE64.encode(&envelope.payload),
         signatures: envelope
             .signatures
             .iter()
-            .map(|by| JsonSignature {
-                keyid: Some(by.key.to_string()),
-                sig: BASE64.encode(by.signature.as_bytes()),
+            .map(|signed_by| JsonSignature {
+                keyid: Some(signed_by.key.to_string()),
+                sig: BASE64.encode(signed_by.signature.as_bytes()),
             })
             .collect(),
     };
     serde_json::to_string_pretty(&json).map_err(|e| DsseError::Json(e.to_string()))
 }
 
-/// The envelope as it travels in a mesh, from DSSE's JSON. The signature is not checked:
-/// that is for [`Release::verify`](crate::Release::verify).
+/// Converts an envelope from DSSE's JSON form to the CBOR form used within a mesh. The signature is not
+/// verified; use [`Release::verify`](crate::Release::verify) for that.
 pub fn from_dsse_json(json: &str) -> Result<Vec<u8>, DsseError> {
     if json.len() > DSSE_JSON_BYTES_MAX {
-        return Err(WireError::TooLong { what: WHAT, len: json.len(), max: DSSE_JSON_BYTES_MAX }.into());
+        return Err(
+            WireError::TooLong { what: ERROR_SUBJECT, len: json.len(), max: DSSE_JSON_BYTES_MAX }.into()
+        );
     }
     let json: JsonEnvelope = serde_json::from_str(json).map_err(|e| DsseError::Json(e.to_string()))?;
-    let payload = base64("payload", &json.payload)?;
-    // Only the publisher that the statement names can sign it, so no hint is needed.
-    let statement = wire::decode_open::<ReleaseStatement>(WHAT, &payload, limit::RELEASE_BYTES_MAX);
+    let payload = decode_base64("payload", &json.payload)?;
+    // Only the publisher named in the statement can sign it, so the key hint is optional.
+    let statement = wire::decode_open::<ReleaseStatement>(ERROR_SUBJECT, &payload, limit::RELEASE_BYTES_MAX);
     let publisher = statement.ok().map(|statement| statement.publisher);
     let signatures = json
         .signatures
         .iter()
-        .map(|by| {
-            let hint = by.keyid.as_deref().and_then(|keyid| keyid.parse::<PublicKey>().ok());
+        .map(|signed_by| {
+            let hint = signed_by.keyid.as_deref().and_then(|keyid| keyid.parse::<PublicKey>().ok());
             let key = hint.or(publisher).ok_or(DsseError::Field {
                 field: "keyid",
                 expected: "an Ed25519 public key of 64 hexadecimal digits",
             })?;
-            let signature = base64("sig", &by.sig)?.try_into().map_err(|_| DsseError::Field {
-                field: "sig",
-                expected: "an Ed25519 signature of 64 bytes",
+            let signature = decode_base64("sig", &signed_by.sig)?.try_into().map_err(|_| {
+                DsseError::Field { field: "sig", expected: "an Ed25519 signature of 64 bytes" }
             })?;
             Ok(SignedBy { key, signature: Signature(signature) })
         })
         .collect::<Result<Vec<_>, DsseError>>()?;
     let bytes = wire::encode(&Envelope { payload_type: json.payload_type, payload, signatures });
     if bytes.len() > limit::RELEASE_BYTES_MAX {
-        return Err(WireError::TooLong { what: WHAT, len: bytes.len(), max: limit::RELEASE_BYTES_MAX }.into());
+        return Err(WireError::TooLong {
+            what: ERROR_SUBJECT,
+            len: bytes.len(),
+            max: limit::RELEASE_BYTES_MAX,
+        }
+        .into());
     }
     Ok(bytes)
 }
 
-/// DSSE allows both alphabets.
-fn base64(field: &'static str, text: &str) -> Result<Vec<u8>, DsseError> {
+/// Decodes standard or URL-safe base64, since DSSE allows both.
+fn decode_base64(field: &'static str, text: &str) -> Result<Vec<u8>, DsseError> {
     BASE64
         .decode(text.as_bytes())
         .or_else(|_| BASE64URL.decode(text.as_bytes()))

@@ -1,4 +1,4 @@
-//! Memory against rollback: the highest sequence of each release that was taken in.
+//! Rollback protection: tracks the highest admitted sequence number of each release name.
 
 use super::Release;
 use minicbor::{Decode, Encode};
@@ -6,36 +6,40 @@ use orbweave_model::PublicKey;
 use orbweave_model::wire::{self, WireError};
 use std::collections::BTreeMap;
 
-/// Releases, by publisher and name, that a node remembers.
+/// Maximum number of (publisher, name) pairs that a node tracks.
 pub const GUARD_ENTRIES_MAX: usize = 16_384;
-/// A guard as bytes.
+/// Maximum size of an encoded [`RollbackGuard`].
 pub const GUARD_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 /// Why a sequence number was refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum RollbackError {
-    /// A higher one was taken in before.
+    /// A release with a higher sequence number was already admitted.
     #[error(
-        "sequence {given} is rolled back: this node has taken in sequence {have} (sign it again with a higher one to go back on purpose)"
+        "sequence {given} is rolled back: this node has already admitted sequence {have} (to roll back \
+         deliberately, sign it again with a higher sequence)"
     )]
     RolledBack {
-        /// The highest so far.
+        /// The highest sequence number admitted so far.
         have: u64,
-        /// The one that was refused.
+        /// The rejected sequence number.
         given: u64,
     },
-    /// The node remembers as many names as it may, so it could not tell later.
-    #[error("this node remembers {GUARD_ENTRIES_MAX} releases already and takes none of a new name")]
+    /// The guard is full, so it could not detect a later rollback of a new name.
+    #[error(
+        "this node already tracks the maximum of {GUARD_ENTRIES_MAX} release names and cannot accept a new \
+         one"
+    )]
     Full,
 }
 
-/// The highest sequence taken in, for each publisher and name.
+/// The highest admitted sequence number for each publisher and release name.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct RollbackGuard(BTreeMap<(PublicKey, String), u64>);
 
 #[derive(Encode, Decode)]
 #[cbor(array)]
-struct Stored {
+struct StoredEntry {
     #[n(0)]
     publisher: PublicKey,
     #[n(1)]
@@ -44,19 +48,19 @@ struct Stored {
     sequence: u64,
 }
 
-/// One entry of a guard, as a store keeps it.
+/// One entry of a [`RollbackGuard`], encoded as a key-value pair for persistence.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Noted {
-    /// Names the publisher and the release; an entry replaces one of the same key.
+    /// Identifies the publisher and the release name. An entry replaces an earlier one with the same key.
     pub key: Vec<u8>,
-    /// What [`RollbackGuard::restore`] reads.
+    /// The encoded entry, to be passed to [`RollbackGuard::restore`].
     pub value: Vec<u8>,
 }
 
-/// [`Stored`], written from where it is kept.
+/// A borrowed form of [`StoredEntry`], for encoding.
 #[derive(Encode)]
 #[cbor(array)]
-struct Kept<'a> {
+struct StoredEntryRef<'a> {
     #[n(0)]
     publisher: &'a PublicKey,
     #[n(1)]
@@ -66,69 +70,72 @@ struct Kept<'a> {
 }
 
 impl RollbackGuard {
-    /// Nothing was taken in yet.
+    /// Creates an empty guard.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// The highest sequence so far.
+    /// Returns the highest sequence number admitted for this publisher and name.
     pub fn highest(&self, publisher: &PublicKey, name: &str) -> Option<u64> {
         self.0.get(&(*publisher, name.to_owned())).copied()
     }
 
-    /// Whether a release of this sequence may be taken in: not below the highest.
-    /// The same again may, for a release arrives by many paths.
+    /// Checks that `sequence` is not below the highest admitted one. An equal number is allowed, because a
+    /// release can arrive by several routes.
     pub fn check(&self, publisher: &PublicKey, name: &str, sequence: u64) -> Result<(), RollbackError> {
         match self.highest(publisher, name) {
-            Some(have) if sequence < have => Err(RollbackError::RolledBack { have, given: sequence }),
+            Some(highest) if sequence < highest => {
+                Err(RollbackError::RolledBack { have: highest, given: sequence })
+            }
             None if self.0.len() >= GUARD_ENTRIES_MAX => Err(RollbackError::Full),
             _ => Ok(()),
         }
     }
 
-    /// Takes note of a release, once it is admitted. If that changed anything, the entry
-    /// that is to be persisted.
+    /// Records an admitted release. Returns the entry to persist if the guard changed.
     pub fn note(&mut self, release: &Release) -> Option<Noted> {
         let statement = release.statement();
         self.check(&statement.publisher, &statement.name, statement.sequence).ok()?;
         let key = (statement.publisher, statement.name.clone());
         let before = self.0.insert(key, statement.sequence);
         (before != Some(statement.sequence))
-            .then(|| noted(&statement.publisher, &statement.name, statement.sequence))
+            .then(|| encode_entry(&statement.publisher, &statement.name, statement.sequence))
     }
 
-    /// Every entry, to be persisted each by itself.
+    /// Returns all entries, to be persisted individually.
     pub fn entries(&self) -> impl Iterator<Item = Noted> {
-        self.0.iter().map(|((publisher, name), sequence)| noted(publisher, name, *sequence))
+        self.0.iter().map(|((publisher, name), sequence)| encode_entry(publisher, name, *sequence))
     }
 
-    /// Reads an entry back, in any order. It never lowers what is known.
+    /// Restores a persisted entry. Entries may be restored in any order, and never lower a known sequence
+    /// number.
     pub fn restore(&mut self, value: &[u8]) -> Result<(), WireError> {
-        let Stored { publisher, name, sequence } =
+        let StoredEntry { publisher, name, sequence } =
             wire::decode_exact("an entry of the rollback guard", value, GUARD_BYTES_MAX)?;
         let highest = self.0.entry((publisher, name)).or_default();
         *highest = sequence.max(*highest);
         Ok(())
     }
 
-    /// The guard as bytes.
+    /// Encodes the whole guard.
     pub fn encode(&self) -> Vec<u8> {
-        let kept = self.0.iter().map(|((publisher, name), &sequence)| Kept { publisher, name, sequence });
-        wire::encode(&kept.collect::<Vec<_>>())
+        let entries =
+            self.0.iter().map(|((publisher, name), &sequence)| StoredEntryRef { publisher, name, sequence });
+        wire::encode(&entries.collect::<Vec<_>>())
     }
 
-    /// Reads what [`RollbackGuard::encode`] wrote.
+    /// Decodes the output of [`RollbackGuard::encode`].
     pub fn decode(bytes: &[u8]) -> Result<Self, WireError> {
         let what = "the rollback guard";
-        let stored: Vec<Stored> = wire::decode_exact(what, bytes, GUARD_BYTES_MAX)?;
+        let stored: Vec<StoredEntry> = wire::decode_exact(what, bytes, GUARD_BYTES_MAX)?;
         let guard = Self(stored.into_iter().map(|s| ((s.publisher, s.name), s.sequence)).collect());
-        // Entries out of order, or twice, are none that we wrote.
-        let ours = guard.0.len() <= GUARD_ENTRIES_MAX && guard.encode() == bytes;
-        if ours { Ok(guard) } else { Err(WireError::NotCanonical { what }) }
+        // Unordered or duplicate entries cannot have come from `encode`.
+        let is_canonical = guard.0.len() <= GUARD_ENTRIES_MAX && guard.encode() == bytes;
+        if is_canonical { Ok(guard) } else { Err(WireError::NotCanonical { what }) }
     }
 }
 
-fn noted(publisher: &PublicKey, name: &str, sequence: u64) -> Noted {
-    let value = wire::encode(&Kept { publisher, name, sequence });
+fn encode_entry(publisher: &PublicKey, name: &str, sequence: u64) -> Noted {
+    let value = wire::encode(&StoredEntryRef { publisher, name, sequence });
     Noted { key: wire::encode(&(publisher, name)), value }
 }

@@ -3,25 +3,26 @@ use orbweave_model::{PublicKey, Wall};
 use orbweave_trust::*;
 use proptest::prelude::*;
 
-/// Everything that a view says about these keys.
-fn view(authority: &Authority) -> impl PartialEq + std::fmt::Debug + use<> {
-    let mut says = Vec::new();
+/// Returns the observable state of an authority: the permissions of the test keys, its documents and its
+/// revoked keys.
+fn observable_state(authority: &Authority) -> impl PartialEq + std::fmt::Debug + use<> {
+    let mut permissions = Vec::new();
     for seed in 0..40 {
         for roles in [Roles::ADMIT, Roles::PUBLISH, Roles::OPERATE, Roles::ALL] {
             for now in [NOW, NOW + HOUR, NOW + DAY] {
-                says.push(authority.may(&key(seed).public(), roles, now));
+                permissions.push(authority.may(&key(seed).public(), roles, now));
             }
-            says.push(authority.was_entrusted(&key(seed).public(), roles));
+            permissions.push(authority.was_entrusted(&key(seed).public(), roles));
         }
     }
     let documents: Vec<Vec<u8>> = authority.documents().map(<[u8]>::to_vec).collect();
     let revoked: Vec<PublicKey> = authority.revoked().copied().collect();
-    (says, documents, revoked)
+    (permissions, documents, revoked)
 }
 
 #[test]
-fn a_delegation_holds_up_to_its_last_moment() {
-    let world = World::new();
+fn a_delegation_is_valid_up_to_and_including_its_end() {
+    let world = Fixture::new();
     let (mut authority, helper) = (world.authority.clone(), key(40).public());
     let statement = TrustStatement::Delegate { key: helper, roles: Roles::PUBLISH, not_after: NOW + HOUR };
     let document = statement.sign(world.mesh(), &world.two_roots());
@@ -36,25 +37,25 @@ fn a_delegation_holds_up_to_its_last_moment() {
 }
 
 #[test]
-fn the_grants_of_the_genesis_hold_until_revoked() {
-    let world = World::new();
+fn genesis_grants_are_valid_until_revoked() {
+    let world = Fixture::new();
     let mut authority = world.authority.clone();
     let admission = world.admission.public();
     assert!(authority.may(&admission, Roles::ADMIT, Wall(u64::MAX)));
     assert!(!authority.may(&admission, Roles::PUBLISH, NOW));
     assert!(
         !authority.may(&world.roots[0].public(), Roles::ADMIT, NOW),
-        "a root signs documents and no more"
+        "a root key may only sign documents"
     );
     authority.apply(&world.revoke(admission), &Strict).unwrap();
     assert!(authority.is_revoked(&admission));
     assert!(!authority.may(&admission, Roles::ADMIT, NOW));
-    assert!(!authority.may(&admission, Roles::NONE, NOW), "a revoked key may not even nothing");
+    assert!(!authority.may(&admission, Roles::NONE, NOW), "a revoked key fails even a check for no roles");
 }
 
 #[test]
 fn a_revocation_bars_a_key_whichever_document_arrives_first() {
-    let world = World::new();
+    let world = Fixture::new();
     let helper = key(40).public();
     let documents = [world.delegate(helper, Roles::ALL, Wall(u64::MAX)), world.revoke(helper)];
     for order in [[0, 1], [1, 0]] {
@@ -67,8 +68,8 @@ fn a_revocation_bars_a_key_whichever_document_arrives_first() {
 }
 
 #[test]
-fn the_signature_of_a_revoked_root_counts_under_no_delegation() {
-    let world = World::new();
+fn a_revoked_roots_signature_does_not_count_on_a_delegation() {
+    let world = Fixture::new();
     let [a, b, c] = &world.roots;
     let (helper, mesh) = (key(40).public(), world.mesh());
     let delegate = TrustStatement::Delegate { key: helper, roles: Roles::PUBLISH, not_after: NOW + DAY };
@@ -76,14 +77,14 @@ fn the_signature_of_a_revoked_root_counts_under_no_delegation() {
     authority.apply(&delegate.sign(mesh, &[a, b]), &Strict).unwrap();
     authority.apply(&TrustStatement::Revoke { key: b.public() }.sign(mesh, &[a, c]), &Strict).unwrap();
     assert!(!authority.may(&helper, Roles::PUBLISH, NOW), "one of two signatures is left");
-    // The other root signs the same delegation: both signatures of one document count.
+    // The third root signs the same delegation, and the signatures of both copies are merged.
     assert_eq!(authority.apply(&delegate.sign(mesh, &[b, c]), &Strict), Ok(Applied::Changed(delegate)));
     assert!(authority.may(&helper, Roles::PUBLISH, NOW));
 }
 
 #[test]
 fn roots_that_revoke_one_another_are_both_revoked_in_any_order() {
-    let world = World::new();
+    let world = Fixture::new();
     let [a, b, c] = &world.roots;
     let documents = [
         TrustStatement::Revoke { key: b.public() }.sign(world.mesh(), &[a, c]),
@@ -99,8 +100,8 @@ fn roots_that_revoke_one_another_are_both_revoked_in_any_order() {
 }
 
 #[test]
-fn documents_of_too_few_roots_of_strangers_and_of_other_meshes_are_refused() {
-    let world = World::new();
+fn documents_with_too_few_roots_a_non_root_signer_or_another_mesh_are_rejected() {
+    let world = Fixture::new();
     let mut authority = world.authority.clone();
     let statement = TrustStatement::Revoke { key: world.node.public() };
     let [a, b, _] = &world.roots;
@@ -121,12 +122,12 @@ fn documents_of_too_few_roots_of_strangers_and_of_other_meshes_are_refused() {
         refused(statement.sign(world.mesh(), &[])),
         TrustError::Envelope(EnvelopeError::Unsigned { .. })
     ));
-    assert_eq!(view(&authority), view(&world.authority));
+    assert_eq!(observable_state(&authority), observable_state(&world.authority));
 }
 
 #[test]
 fn roots_may_sign_a_document_one_after_the_other() {
-    let world = World::new();
+    let world = Fixture::new();
     let [a, b, _] = &world.roots;
     let statement = TrustStatement::Revoke { key: world.node.public() };
     let cosigned = TrustStatement::cosign(&statement.sign(world.mesh(), &[b]), a).unwrap();
@@ -136,8 +137,8 @@ fn roots_may_sign_a_document_one_after_the_other() {
 }
 
 #[test]
-fn documents_of_a_later_version_are_kept_and_forwarded_as_they_came() {
-    let world = World::new();
+fn documents_of_a_later_version_are_stored_and_forwarded_unchanged() {
+    let world = Fixture::new();
     let mut authority = world.authority.clone();
     let sign = |payload: &[u8]| {
         let mut by = world.two_roots().map(|root| signed_by(root, Domain::TrustDocument, payload));
@@ -162,14 +163,14 @@ fn documents_of_a_later_version_are_kept_and_forwarded_as_they_came() {
     assert!(authority.documents().any(|d| d == newer) && authority.documents().any(|d| d == unknown));
 }
 
-/// A statement about one of the roots or of three others, by at least two roots.
-fn document() -> impl Strategy<Value = Vec<u8>> {
-    let about = prop_oneof![1_u8..=3, 40_u8..=42];
-    (about, any::<bool>(), 0_u32..8, 0_u64..3, 0_usize..4).prop_map(
-        |(about, revoke, roles, hours, signers)| {
-            let world = World::new();
+/// Generates a document about a root key or one of three other keys, signed by at least two roots.
+fn any_document() -> impl Strategy<Value = Vec<u8>> {
+    let subject = prop_oneof![1_u8..=3, 40_u8..=42];
+    (subject, any::<bool>(), 0_u32..8, 0_u64..3, 0_usize..4).prop_map(
+        |(subject, revoke, roles, hours, signers)| {
+            let world = Fixture::new();
             let [a, b, c] = &world.roots;
-            let key = key(about).public();
+            let key = key(subject).public();
             let roles = [Roles::ADMIT, Roles::PUBLISH, Roles::OPERATE]
                 .into_iter()
                 .enumerate()
@@ -191,25 +192,25 @@ proptest! {
 
     #[test]
     fn the_view_depends_on_the_set_of_documents_and_not_on_order_or_repetition(
-        (documents, shuffled) in prop::collection::vec(document(), 1..10).prop_flat_map(|documents| {
+        (documents, shuffled) in prop::collection::vec(any_document(), 1..10).prop_flat_map(|documents| {
             let twice = [documents.clone(), documents.clone()].concat();
             (Just(documents), Just(twice).prop_shuffle())
         })
     ) {
-        let (mut one, mut other) = (World::new().authority, World::new().authority);
+        let (mut one, mut other) = (Fixture::new().authority, Fixture::new().authority);
         for document in &documents {
             prop_assert!(one.apply(document, &Strict).is_ok());
         }
         for document in &shuffled {
             prop_assert!(other.apply(document, &Strict).is_ok());
         }
-        prop_assert_eq!(view(&one), view(&other));
+        prop_assert_eq!(observable_state(&one), observable_state(&other));
 
-        // What a node persists and forwards brings another to the same view.
-        let mut heard = World::new().authority;
+        // The documents that a node persists and forwards bring another node to the same state.
+        let mut heard = Fixture::new().authority;
         for document in one.documents() {
             prop_assert!(heard.apply(document, &Strict).is_ok());
         }
-        prop_assert_eq!(view(&one), view(&heard));
+        prop_assert_eq!(observable_state(&one), observable_state(&heard));
     }
 }

@@ -1,4 +1,4 @@
-//! A small mesh whose every byte is known: three roots of which two must sign.
+//! A small, fully deterministic test mesh with three root keys and a threshold of two.
 
 use orbweave_model::{Hash, MeshId, NodeId, PublicKey, Signature, Wall};
 use orbweave_trust::*;
@@ -15,14 +15,14 @@ pub fn key(seed: u8) -> SecretKey {
     SecretKey::from_bytes([seed; 32])
 }
 
-pub struct World {
+pub struct Fixture {
     pub roots: [SecretKey; 3],
     pub admission: SecretKey,
     pub publisher: SecretKey,
     pub operator: SecretKey,
     pub node: SecretKey,
-    pub stranger: SecretKey,
-    pub document: Vec<u8>,
+    pub untrusted_key: SecretKey,
+    pub genesis_document: Vec<u8>,
     pub authority: Authority,
 }
 
@@ -42,19 +42,19 @@ pub fn genesis(roots: &[&SecretKey], threshold: u8) -> Genesis {
     }
 }
 
-impl World {
+impl Fixture {
     pub fn new() -> Self {
         let roots = [key(1), key(2), key(3)];
         let document = genesis(&[&roots[0], &roots[1], &roots[2]], 2).sign(&[&roots[0], &roots[1]]);
-        let (mesh, genesis) = Genesis::verify(&document, None, &Strict).expect("a good genesis");
+        let (mesh, genesis) = Genesis::verify(&document, None, &Strict).expect("a valid genesis document");
         Self {
             roots,
             admission: key(10),
             publisher: key(11),
             operator: key(12),
             node: key(20),
-            stranger: key(30),
-            document,
+            untrusted_key: key(30),
+            genesis_document: document,
             authority: Authority::new(mesh, genesis),
         }
     }
@@ -109,7 +109,7 @@ impl World {
     }
 
     pub fn release(&self) -> Release {
-        self.verify(&self.statement().sign(&self.publisher)).expect("a good release")
+        self.verify(&self.statement().sign(&self.publisher)).expect("a valid release")
     }
 
     pub fn ticket(&self) -> Ticket {
@@ -128,7 +128,7 @@ pub fn node(seed: u8) -> NodeId {
     key(seed).node_id()
 }
 
-/// The body of a later version: one more key, unknown to this one.
+/// Adds a field that this version does not know to an encoded map, as a later version would.
 pub fn with_unknown_key(body: &[u8]) -> Vec<u8> {
     let mut newer = body.to_vec();
     assert!((0xa0..0xb6).contains(&newer[0]), "a small map");
@@ -137,32 +137,32 @@ pub fn with_unknown_key(body: &[u8]) -> Vec<u8> {
     newer
 }
 
-fn signatures(e: &mut minicbor::Encoder<&mut Vec<u8>>, by: &[(PublicKey, Signature)]) {
-    e.array(by.len() as u64).unwrap();
-    for (key, signature) in by {
+fn encode_signatures(e: &mut minicbor::Encoder<&mut Vec<u8>>, signatures: &[(PublicKey, Signature)]) {
+    e.array(signatures.len() as u64).unwrap();
+    for (key, signature) in signatures {
         e.array(2).unwrap().bytes(key.as_bytes()).unwrap().bytes(signature.as_bytes()).unwrap();
     }
 }
 
-/// An envelope put together by hand.
+/// Encodes an envelope by hand.
 pub fn envelope(payload: &[u8], by: &[(PublicKey, Signature)]) -> Vec<u8> {
     let mut bytes = Vec::new();
     let mut e = minicbor::Encoder::new(&mut bytes);
     e.array(2).unwrap().bytes(payload).unwrap();
-    signatures(&mut e, by);
+    encode_signatures(&mut e, by);
     bytes
 }
 
-/// A release's envelope put together by hand.
+/// Encodes a release's DSSE envelope by hand.
 pub fn dsse(payload_type: &str, payload: &[u8], by: &[(PublicKey, Signature)]) -> Vec<u8> {
     let mut bytes = Vec::new();
     let mut e = minicbor::Encoder::new(&mut bytes);
     e.array(3).unwrap().str(payload_type).unwrap().bytes(payload).unwrap();
-    signatures(&mut e, by);
+    encode_signatures(&mut e, by);
     bytes
 }
 
-/// The payload of an envelope.
+/// Extracts the payload of an envelope.
 pub fn payload(envelope: &[u8]) -> Vec<u8> {
     let mut d = minicbor::Decoder::new(envelope);
     if d.array().unwrap() == Some(3) {

@@ -1,13 +1,13 @@
-//! Bytes of no meaning, and genuine ones cut up, into every decoder: none panics.
+//! Fuzz tests that no decoder panics on random bytes or on corrupted valid input.
 
 use crate::fixture::*;
 use orbweave_trust::*;
 use proptest::prelude::*;
 
-fn everything_reads(world: &World, bytes: &[u8]) {
+fn run_all_decoders(world: &Fixture, bytes: &[u8]) {
     let _ = Genesis::verify(bytes, None, &Strict);
-    let _ = Genesis::cosign(bytes, &world.stranger);
-    let _ = TrustStatement::cosign(bytes, &world.stranger);
+    let _ = Genesis::cosign(bytes, &world.untrusted_key);
+    let _ = TrustStatement::cosign(bytes, &world.untrusted_key);
     let _ = world.authority.clone().apply(bytes, &Strict);
     let _ = Certificate::verify(bytes, &world.authority, NOW, &Strict);
     let _ = world.verify(bytes);
@@ -24,28 +24,28 @@ fn everything_reads(world: &World, bytes: &[u8]) {
     let _ = format!("ow1{}", data_encoding::BASE32_NOPAD.encode(bytes).to_lowercase()).parse::<Ticket>();
 }
 
-/// A payload of any shape under signatures that hold, as a lying root, delegate or
-/// publisher can make them.
-fn everything_opens(world: &World, payload: &[u8]) {
-    let mut by = world.two_roots().map(|root| signed_by(root, Domain::Genesis, payload));
-    by.sort();
-    let _ = Genesis::verify(&envelope(payload, &by), None, &Strict);
-    let mut by = world.two_roots().map(|root| signed_by(root, Domain::TrustDocument, payload));
-    by.sort();
-    let _ = world.authority.clone().apply(&envelope(payload, &by), &Strict);
-    let by = [signed_by(&world.admission, Domain::Certificate, payload)];
-    let _ = Certificate::verify(&envelope(payload, &by), &world.authority, NOW, &Strict);
-    let by = [signed_by(&world.publisher, Domain::Release, payload)];
-    let _ = world.verify(&dsse(RELEASE_PAYLOAD_TYPE, payload, &by));
+/// Signs an arbitrary payload validly, as a malicious root, delegate or publisher could, and passes it to
+/// every verifier.
+fn run_all_verifiers(world: &Fixture, payload: &[u8]) {
+    let mut signatures = world.two_roots().map(|root| signed_by(root, Domain::Genesis, payload));
+    signatures.sort();
+    let _ = Genesis::verify(&envelope(payload, &signatures), None, &Strict);
+    let mut signatures = world.two_roots().map(|root| signed_by(root, Domain::TrustDocument, payload));
+    signatures.sort();
+    let _ = world.authority.clone().apply(&envelope(payload, &signatures), &Strict);
+    let signatures = [signed_by(&world.admission, Domain::Certificate, payload)];
+    let _ = Certificate::verify(&envelope(payload, &signatures), &world.authority, NOW, &Strict);
+    let signatures = [signed_by(&world.publisher, Domain::Release, payload)];
+    let _ = world.verify(&dsse(RELEASE_PAYLOAD_TYPE, payload, &signatures));
 }
 
-fn genuine(world: &World) -> Vec<Vec<u8>> {
+fn valid_samples(world: &Fixture) -> Vec<Vec<u8>> {
     let mut book = TicketBook::new();
     book.issue([5; 32], 2, NOW).unwrap();
     let mut guard = RollbackGuard::new();
     guard.note(&world.release());
     vec![
-        world.document.clone(),
+        world.genesis_document.clone(),
         world.revoke(key(40).public()),
         world.delegate(key(40).public(), Roles::ALL, NOW),
         world.certificate().issue(&world.admission),
@@ -62,9 +62,9 @@ proptest! {
 
     #[test]
     fn bytes_of_no_meaning_are_refused_without_a_panic(bytes in prop::collection::vec(any::<u8>(), 0..300)) {
-        let world = World::new();
-        everything_reads(&world, &bytes);
-        everything_opens(&world, &bytes);
+        let world = Fixture::new();
+        run_all_decoders(&world, &bytes);
+        run_all_verifiers(&world, &bytes);
     }
 
     #[test]
@@ -72,27 +72,27 @@ proptest! {
         which in 0_usize..9, at in any::<prop::sample::Index>(), gone in 0_usize..8,
         put in prop::collection::vec(any::<u8>(), 0..8),
     ) {
-        let world = World::new();
-        let mut bytes = genuine(&world).swap_remove(which);
+        let world = Fixture::new();
+        let mut bytes = valid_samples(&world).swap_remove(which);
         let at = at.index(bytes.len());
         let end = (at + gone).min(bytes.len());
         bytes.splice(at..end, put.iter().copied());
-        everything_reads(&world, &bytes);
+        run_all_decoders(&world, &bytes);
 
-        // The same inside the payload, under signatures that hold.
+        // Apply the same corruption inside the payload, under valid signatures.
         if which < 5 {
-            let mut body = payload(&genuine(&world).swap_remove(which));
+            let mut body = payload(&valid_samples(&world).swap_remove(which));
             let at = at.min(body.len());
             let end = (at + gone).min(body.len());
             body.splice(at..end, put);
-            everything_opens(&world, &body);
+            run_all_verifiers(&world, &body);
         }
     }
 }
 
 #[test]
 fn deep_nesting_and_huge_lengths_are_refused_without_a_panic() {
-    let world = World::new();
+    let world = Fixture::new();
     let nested = |byte: u8| vec![byte; 8_000];
     let map_of = |value: &[u8]| [&[0xa1, 0x18, 0x63], value].concat();
     let huge: [&[u8]; 5] = [
@@ -107,8 +107,8 @@ fn deep_nesting_and_huge_lengths_are_refused_without_a_panic() {
         .chain(huge.iter().map(|h| h.to_vec()))
     {
         for bytes in [map_of(&bytes), bytes] {
-            everything_reads(&world, &bytes);
-            everything_opens(&world, &bytes[..bytes.len().min(3_000)]);
+            run_all_decoders(&world, &bytes);
+            run_all_verifiers(&world, &bytes[..bytes.len().min(3_000)]);
         }
     }
 }

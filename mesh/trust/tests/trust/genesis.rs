@@ -3,16 +3,16 @@ use orbweave_model::{Hash, MeshId};
 use orbweave_trust::*;
 
 #[test]
-fn a_genesis_comes_back_as_it_was_signed() {
-    let world = World::new();
+fn a_genesis_round_trips_through_sign_and_verify() {
+    let world = Fixture::new();
     let expected = genesis(&[&key(1), &key(2), &key(3)], 2);
-    let id = MeshId(Hash::of(&payload(&world.document)).0);
-    assert_eq!(Genesis::verify(&world.document, Some(id), &Strict), Ok((id, expected)));
+    let id = MeshId(Hash::of(&payload(&world.genesis_document)).0);
+    assert_eq!(Genesis::verify(&world.genesis_document, Some(id), &Strict), Ok((id, expected)));
 }
 
 #[test]
-fn enough_roots_must_sign_and_none_else_may() {
-    let (a, b, c, stranger) = (key(1), key(2), key(3), key(30));
+fn enough_root_keys_must_sign_and_no_other_key_may() {
+    let (a, b, c, non_root) = (key(1), key(2), key(3), key(30));
     let genesis = genesis(&[&a, &b, &c], 2);
     let verify = |keys: &[&SecretKey]| Genesis::verify(&genesis.sign(keys), None, &Strict).map(|(id, _)| id);
 
@@ -25,7 +25,7 @@ fn enough_roots_must_sign_and_none_else_may() {
     ));
     assert!(matches!(verify(&[&a, &a]), Err(GenesisError::Endorsement(EndorsementError::TooFew { .. }))));
     assert!(matches!(
-        verify(&[&a, &b, &stranger]),
+        verify(&[&a, &b, &non_root]),
         Err(GenesisError::Endorsement(EndorsementError::NotARoot { .. }))
     ));
     assert!(matches!(verify(&[]), Err(GenesisError::Envelope(EnvelopeError::Unsigned { .. }))));
@@ -41,30 +41,31 @@ fn roots_may_sign_one_after_the_other() {
 
 #[test]
 fn the_genesis_of_another_mesh_is_refused() {
-    let world = World::new();
+    let world = Fixture::new();
     let other = MeshId([1; 32]);
     assert_eq!(
-        Genesis::verify(&world.document, Some(other), &Strict),
+        Genesis::verify(&world.genesis_document, Some(other), &Strict),
         Err(GenesisError::OtherMesh { expected: other, found: world.mesh() })
     );
 }
 
 #[test]
 fn signatures_out_of_order_are_refused() {
-    let world = World::new();
-    let payload = payload(&world.document);
-    let mut by: Vec<_> = world.roots.iter().map(|root| signed_by(root, Domain::Genesis, &payload)).collect();
-    by.sort();
-    assert!(Genesis::verify(&envelope(&payload, &by), None, &Strict).is_ok());
-    by.reverse();
+    let world = Fixture::new();
+    let payload = payload(&world.genesis_document);
+    let mut signatures: Vec<_> =
+        world.roots.iter().map(|root| signed_by(root, Domain::Genesis, &payload)).collect();
+    signatures.sort();
+    assert!(Genesis::verify(&envelope(&payload, &signatures), None, &Strict).is_ok());
+    signatures.reverse();
     assert!(matches!(
-        Genesis::verify(&envelope(&payload, &by), None, &Strict),
+        Genesis::verify(&envelope(&payload, &signatures), None, &Strict),
         Err(GenesisError::Envelope(EnvelopeError::Disorder { .. }))
     ));
 }
 
 #[test]
-fn a_genesis_on_which_no_mesh_can_stand_is_refused() {
+fn a_genesis_with_invalid_contents_is_rejected() {
     let (a, b) = (key(1), key(2));
     let refused = |change: &dyn Fn(&mut Genesis)| {
         let mut genesis = genesis(&[&a, &b], 2);
@@ -86,20 +87,20 @@ fn a_genesis_on_which_no_mesh_can_stand_is_refused() {
 }
 
 #[test]
-fn keys_of_a_later_version_are_kept_and_stay_under_the_signature() {
+fn unknown_fields_are_preserved_and_covered_by_the_signature() {
     let (a, b) = (key(1), key(2));
     let genesis = genesis(&[&a, &b], 1);
     let newer = with_unknown_key(&payload(&genesis.sign(&[&a])));
     let document = envelope(&newer, &[signed_by(&a, Domain::Genesis, &newer)]);
     let (id, read) = Genesis::verify(&document, None, &Strict).unwrap();
     assert_eq!(read, genesis);
-    assert_eq!(id, MeshId(Hash::of(&newer).0), "the id is of what was received, not of what was understood");
-    // Another root of this version signs what it does not wholly understand.
+    assert_eq!(id, MeshId(Hash::of(&newer).0), "the ID hashes the received bytes, not the decoded fields");
+    // A root that runs this version can cosign a document with unknown fields.
     assert_eq!(payload(&Genesis::cosign(&document, &b).unwrap()), newer);
 }
 
 #[test]
-fn roles_read_as_they_are_written() {
+fn roles_round_trip_through_their_text_form() {
     for text in ["admit", "publish", "operate", "admit,publish,operate"] {
         assert_eq!(text.parse::<Roles>().unwrap().to_string(), text);
     }

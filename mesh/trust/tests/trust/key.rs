@@ -6,7 +6,7 @@ const DOMAINS: [Domain; 5] =
     [Domain::Genesis, Domain::TrustDocument, Domain::Certificate, Domain::Record, Domain::Release];
 
 #[test]
-fn a_signature_holds_in_its_own_domain_only() {
+fn a_signature_is_valid_only_in_its_own_domain() {
     for signed in DOMAINS {
         let signature = key(1).sign(signed, b"message");
         for checked in DOMAINS {
@@ -16,7 +16,7 @@ fn a_signature_holds_in_its_own_domain_only() {
 }
 
 #[test]
-fn no_domain_begins_as_another() {
+fn no_domain_prefix_starts_with_another() {
     let prefixes: Vec<_> = DOMAINS.iter().map(|domain| domain.signed_bytes(b"")).collect();
     for (i, a) in prefixes.iter().enumerate() {
         assert!(prefixes.iter().enumerate().all(|(j, b)| i == j || !b.starts_with(a)));
@@ -31,7 +31,7 @@ fn a_release_is_signed_over_the_pre_authentication_encoding_of_dsse() {
 
 #[test]
 fn a_weak_key_verifies_nothing() {
-    // The neutral element as key and a zero scalar: plain Ed25519 takes it for any message.
+    // With the identity element as the key and a zero scalar, non-strict Ed25519 accepts any message.
     let mut point = [0; 32];
     point[0] = 1;
     let mut signature = [0; 64];
@@ -41,7 +41,7 @@ fn a_weak_key_verifies_nothing() {
 }
 
 #[test]
-fn a_secret_key_comes_back_from_its_bytes_and_is_never_printed() {
+fn a_secret_key_round_trips_through_bytes_and_is_never_printed() {
     let secret = key(7);
     assert_eq!(SecretKey::from_bytes(secret.to_bytes()).public(), secret.public());
     assert!(!format!("{secret:?}").contains("0707"));

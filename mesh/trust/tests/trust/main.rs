@@ -1,4 +1,4 @@
-//! The promises of the crate, by subject.
+//! Integration tests of the crate's guarantees, grouped by subject.
 
 mod authority;
 mod certificate;

@@ -4,8 +4,8 @@ use orbweave_trust::*;
 use std::time::Duration;
 
 #[test]
-fn a_release_comes_back_as_it_was_signed_and_lets_its_component_run() {
-    let world = World::new();
+fn a_release_round_trips_and_accepts_its_component() {
+    let world = Fixture::new();
     let bytes = world.statement().sign(&world.publisher);
     let release = world.verify(&bytes).unwrap();
     assert_eq!(release.statement(), &world.statement());
@@ -18,49 +18,49 @@ fn a_release_comes_back_as_it_was_signed_and_lets_its_component_run() {
 
 #[test]
 fn an_unsigned_release_is_refused() {
-    let world = World::new();
+    let world = Fixture::new();
     assert_eq!(world.verify(&world.statement().unsigned()), Err(ReleaseError::Unsigned));
 }
 
 #[test]
 fn a_wrongly_signed_release_is_refused() {
-    let world = World::new();
-    let bytes = world.statement().sign(&world.stranger);
+    let world = Fixture::new();
+    let bytes = world.statement().sign(&world.untrusted_key);
     assert!(matches!(world.verify(&bytes), Err(ReleaseError::WrongSigner { .. })));
 
     let payload = payload(&bytes);
-    let (_, signature) = signed_by(&world.stranger, Domain::Release, &payload);
+    let (_, signature) = signed_by(&world.untrusted_key, Domain::Release, &payload);
     let forged = dsse(RELEASE_PAYLOAD_TYPE, &payload, &[(world.publisher.public(), signature)]);
     assert!(matches!(world.verify(&forged), Err(ReleaseError::BadSignature { .. })));
 
-    let by = signed_by(&world.publisher, Domain::Record, &payload);
-    let elsewhere = dsse(RELEASE_PAYLOAD_TYPE, &payload, &[by]);
-    assert!(matches!(world.verify(&elsewhere), Err(ReleaseError::BadSignature { .. })));
+    let signature_entry = signed_by(&world.publisher, Domain::Record, &payload);
+    let wrong_domain = dsse(RELEASE_PAYLOAD_TYPE, &payload, &[signature_entry]);
+    assert!(matches!(world.verify(&wrong_domain), Err(ReleaseError::BadSignature { .. })));
 }
 
 #[test]
 fn an_altered_statement_is_refused() {
-    let world = World::new();
+    let world = Fixture::new();
     let bytes = world.statement().sign(&world.publisher);
-    let by = signed_by(&world.publisher, Domain::Release, &payload(&bytes));
+    let signature_entry = signed_by(&world.publisher, Domain::Release, &payload(&bytes));
     let altered = ReleaseStatement { blake3: Hash([0; 32]), ..world.statement() };
-    let altered = payload(&altered.sign(&world.stranger));
-    let spliced = dsse(RELEASE_PAYLOAD_TYPE, &altered, &[by]);
+    let altered = payload(&altered.sign(&world.untrusted_key));
+    let spliced = dsse(RELEASE_PAYLOAD_TYPE, &altered, &[signature_entry]);
     assert!(matches!(world.verify(&spliced), Err(ReleaseError::BadSignature { .. })));
 }
 
 #[test]
 fn only_a_publisher_of_the_mesh_is_trusted() {
-    let world = World::new();
-    for other in [&world.stranger, &world.operator, &world.admission, &world.roots[0]] {
+    let world = Fixture::new();
+    for other in [&world.untrusted_key, &world.operator, &world.admission, &world.roots[0]] {
         let statement = ReleaseStatement { publisher: other.public(), ..world.statement() };
         assert!(matches!(world.verify(&statement.sign(other)), Err(ReleaseError::UntrustedPublisher { .. })));
     }
 }
 
 #[test]
-fn a_release_is_admitted_from_its_beginning_to_just_before_its_end_and_resumes_after() {
-    let world = World::new();
+fn a_release_is_admitted_only_while_valid_but_resumes_after_expiry() {
+    let world = Fixture::new();
     let bytes = world.statement().sign(&world.publisher);
     let at = |now| Release::verify(&bytes, &world.authority, &RollbackGuard::new(), now, &Strict);
     let resume =
@@ -75,7 +75,7 @@ fn a_release_is_admitted_from_its_beginning_to_just_before_its_end_and_resumes_a
 
 #[test]
 fn a_revoked_publisher_neither_publishes_nor_resumes() {
-    let mut world = World::new();
+    let mut world = Fixture::new();
     let bytes = world.statement().sign(&world.publisher);
     let document = world.revoke(world.publisher.public());
     world.authority.apply(&document, &Strict).unwrap();
@@ -88,7 +88,7 @@ fn a_revoked_publisher_neither_publishes_nor_resumes() {
 
 #[test]
 fn a_publisher_whose_delegation_has_ended_publishes_nothing_new_but_its_work_resumes() {
-    let mut world = World::new();
+    let mut world = Fixture::new();
     let delegate = key(40);
     let document = world.delegate(delegate.public(), Roles::PUBLISH, NOW + HOUR);
     world.authority.apply(&document, &Strict).unwrap();
@@ -103,8 +103,8 @@ fn a_publisher_whose_delegation_has_ended_publishes_nothing_new_but_its_work_res
 }
 
 #[test]
-fn a_release_never_goes_back_unless_signed_anew() {
-    let world = World::new();
+fn a_rollback_is_rejected_unless_signed_with_a_higher_sequence() {
+    let world = Fixture::new();
     let mut guard = RollbackGuard::new();
     let verify = |sequence, guard: &RollbackGuard| {
         let bytes = ReleaseStatement { sequence, ..world.statement() }.sign(&world.publisher);
@@ -112,7 +112,7 @@ fn a_release_never_goes_back_unless_signed_anew() {
     };
     let seventh = verify(7, &guard).unwrap();
     assert!(guard.note(&seventh).is_some() && guard.note(&seventh).is_none());
-    assert!(verify(7, &guard).is_ok(), "the same release arrives by many paths");
+    assert!(verify(7, &guard).is_ok(), "the same release may arrive by several routes");
     assert_eq!(
         verify(6, &guard),
         Err(ReleaseError::Rollback {
@@ -121,40 +121,43 @@ fn a_release_never_goes_back_unless_signed_anew() {
         })
     );
     assert!(guard.note(&verify(u64::MAX, &guard).unwrap()).is_some());
-    assert!(guard.note(&seventh).is_none(), "a late note does not go back either");
+    assert!(guard.note(&seventh).is_none(), "recording an older release does not lower the sequence");
     assert!(verify(7, &guard).is_err());
     assert_eq!(guard.highest(&world.publisher.public(), "sea-watch"), Some(u64::MAX));
     assert_eq!(RollbackGuard::decode(&guard.encode()), Ok(guard.clone()));
     let mut restored = RollbackGuard::new();
     let first = RollbackGuard::new().note(&seventh).unwrap();
     let last = guard.entries().next().unwrap();
-    assert_eq!(first.key, last.key, "a later entry takes the place of an earlier one");
+    assert_eq!(first.key, last.key, "a later entry replaces an earlier one");
     for value in [&last.value, &first.value] {
         restored.restore(value).unwrap();
     }
-    assert_eq!(restored, guard, "an entry that is older than what is known changes nothing");
+    assert_eq!(restored, guard, "restoring an older entry changes nothing");
     assert!(restored.restore(&last.value[1..]).is_err());
     let other = ReleaseStatement { name: "greeter".into(), sequence: 1, ..world.statement() };
     let other = other.sign(&world.publisher);
-    assert!(Release::verify(&other, &world.authority, &guard, NOW, &Strict).is_ok(), "names count apart");
+    assert!(
+        Release::verify(&other, &world.authority, &guard, NOW, &Strict).is_ok(),
+        "sequences are tracked per name"
+    );
 }
 
 #[test]
-fn a_release_for_another_mesh_is_refused_and_one_for_any_is_taken() {
-    let world = World::new();
+fn a_release_for_another_mesh_is_rejected_and_an_unrestricted_one_is_accepted() {
+    let world = Fixture::new();
     let with = |mesh| ReleaseStatement { mesh, ..world.statement() }.sign(&world.publisher);
     assert!(world.verify(&with(None)).is_ok());
     assert!(matches!(world.verify(&with(Some(MeshId([1; 32])))), Err(ReleaseError::OtherMesh { .. })));
 }
 
 #[test]
-fn what_is_no_release_is_malformed() {
-    let world = World::new();
+fn input_that_is_not_a_release_is_malformed() {
+    let world = Fixture::new();
     let payload = payload(&world.statement().sign(&world.publisher));
-    let by = signed_by(&world.publisher, Domain::Release, &payload);
-    let other = dsse("application/json", &payload, &[by]);
+    let signature_entry = signed_by(&world.publisher, Domain::Release, &payload);
+    let other = dsse("application/json", &payload, &[signature_entry]);
     assert!(matches!(world.verify(&other), Err(ReleaseError::OtherType { .. })));
-    let two = dsse(RELEASE_PAYLOAD_TYPE, &payload, &[by, by]);
+    let two = dsse(RELEASE_PAYLOAD_TYPE, &payload, &[signature_entry, signature_entry]);
     assert_eq!(world.verify(&two), Err(ReleaseError::TooManySignatures { count: 2 }));
     assert!(matches!(world.verify(b"\0asm"), Err(ReleaseError::Malformed(_))));
     assert!(matches!(world.verify(&[0; 20_000]), Err(ReleaseError::Malformed(_))));
@@ -162,7 +165,7 @@ fn what_is_no_release_is_malformed() {
 
 #[test]
 fn a_statement_that_cannot_be_used_is_refused() {
-    let world = World::new();
+    let world = Fixture::new();
     let refused = |change: &dyn Fn(&mut ReleaseStatement)| {
         let mut statement = world.statement();
         change(&mut statement);
@@ -182,20 +185,20 @@ fn a_statement_that_cannot_be_used_is_refused() {
 
 #[test]
 fn a_component_of_another_size_or_hash_is_refused() {
-    let world = World::new();
+    let world = Fixture::new();
     let release = world.release();
     assert!(matches!(release.check_component(&WASM[1..]), Err(ComponentError::Size { .. })));
     let mut other = WASM.to_vec();
     other.push(0);
     assert!(matches!(release.check_component(other), Err(ComponentError::Size { .. })));
-    let lying = ReleaseStatement { sha256: [0; 32], ..world.statement() }.sign(&world.publisher);
-    let lying = world.verify(&lying).unwrap();
-    assert!(matches!(lying.check_component(WASM), Err(ComponentError::Sha256 { .. })));
+    let inconsistent = ReleaseStatement { sha256: [0; 32], ..world.statement() }.sign(&world.publisher);
+    let inconsistent = world.verify(&inconsistent).unwrap();
+    assert!(matches!(inconsistent.check_component(WASM), Err(ComponentError::Sha256 { .. })));
 }
 
 #[test]
-fn keys_of_a_later_version_are_kept_and_stay_under_the_signature() {
-    let world = World::new();
+fn unknown_fields_are_preserved_and_covered_by_the_signature() {
+    let world = Fixture::new();
     let newer = with_unknown_key(&payload(&world.statement().sign(&world.publisher)));
     let bytes = dsse(RELEASE_PAYLOAD_TYPE, &newer, &[signed_by(&world.publisher, Domain::Release, &newer)]);
     let release = world.verify(&bytes).unwrap();
@@ -203,8 +206,8 @@ fn keys_of_a_later_version_are_kept_and_stay_under_the_signature() {
 }
 
 #[test]
-fn a_release_goes_through_the_json_of_other_tools_and_back() {
-    let world = World::new();
+fn a_release_round_trips_through_dsse_json() {
+    let world = Fixture::new();
     let bytes = world.statement().sign(&world.publisher);
     let json = to_dsse_json(&bytes).unwrap();
     assert_eq!(from_dsse_json(&json).as_ref(), Ok(&bytes));
@@ -221,11 +224,11 @@ fn a_release_goes_through_the_json_of_other_tools_and_back() {
 }
 
 #[test]
-fn every_refusal_has_words_of_its_own() {
-    let world = World::new();
+fn every_rejection_has_a_distinct_message() {
+    let world = Fixture::new();
     let mut guard = RollbackGuard::new();
     guard.note(&world.release());
-    let say = |change: &dyn Fn(&mut ReleaseStatement), now, signer: &SecretKey| {
+    let error_message = |change: &dyn Fn(&mut ReleaseStatement), now, signer: &SecretKey| {
         let mut statement = world.statement();
         change(&mut statement);
         let bytes = statement.sign(signer);
@@ -233,18 +236,21 @@ fn every_refusal_has_words_of_its_own() {
     };
     let mut tampered = WASM.to_vec();
     tampered[9] ^= 1;
-    let said = [
+    let messages = [
         ("unsigned", world.verify(&world.statement().unsigned()).unwrap_err().to_string()),
         ("malformed", world.verify(b"?").unwrap_err().to_string()),
-        ("wrongly signed", say(&|_| {}, NOW, &world.stranger)),
-        ("not trusted", say(&|s| s.publisher = world.stranger.public(), NOW, &world.stranger)),
-        ("not yet valid", say(&|_| {}, NOW - HOUR, &world.publisher)),
-        ("expired", say(&|_| {}, NOW + DAY * 91, &world.publisher)),
-        ("rolled back", say(&|s| s.sequence = 1, NOW, &world.publisher)),
+        ("wrongly signed", error_message(&|_| {}, NOW, &world.untrusted_key)),
+        (
+            "not trusted",
+            error_message(&|s| s.publisher = world.untrusted_key.public(), NOW, &world.untrusted_key),
+        ),
+        ("not yet valid", error_message(&|_| {}, NOW - HOUR, &world.publisher)),
+        ("expired", error_message(&|_| {}, NOW + DAY * 91, &world.publisher)),
+        ("rolled back", error_message(&|s| s.sequence = 1, NOW, &world.publisher)),
         ("tampered with", world.release().check_component(tampered).unwrap_err().to_string()),
     ];
-    for (i, (word, _)) in said.iter().enumerate() {
-        for (j, (_, text)) in said.iter().enumerate() {
+    for (i, (word, _)) in messages.iter().enumerate() {
+        for (j, (_, text)) in messages.iter().enumerate() {
             assert_eq!(text.contains(word), i == j, "{word:?} in {text:?}");
         }
     }

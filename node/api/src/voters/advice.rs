@@ -1,14 +1,14 @@
 //! Instructions for restoring a group's missing copies.
 
 use super::{GroupKind, GroupView, Obstacle, VoterState, VoterView};
-use crate::finding::some_of;
+use crate::finding::format_names;
 
-/// How to remove an obstacle.
+/// Returns advice on how to remove an obstacle.
 pub fn advice(group: &GroupView, obstacle: Obstacle) -> String {
     let name = &group.name;
     let unreachable = names(&group.voters, |voter| voter.state == VoterState::Unreachable);
     let start = (!unreachable.is_empty())
-        .then(|| format!("start {} again (`orbweave up -d` there)", some_of(&unreachable)));
+        .then(|| format!("start {} again (`orbweave up -d` there)", format_names(&unreachable)));
     let start_or = start.as_ref().map(|start| format!("{start}, or ")).unwrap_or_default();
     match obstacle {
         Obstacle::NoSpareNode => {
@@ -52,11 +52,11 @@ pub fn advice(group: &GroupView, obstacle: Obstacle) -> String {
 
 /// How to upgrade the given voters.
 pub fn upgrade(nodes: &[String]) -> String {
-    let nodes = if nodes.is_empty() { "the voters".to_owned() } else { some_of(nodes) };
+    let nodes = if nodes.is_empty() { "the voters".to_owned() } else { format_names(nodes) };
     format!("install this version on {nodes}, then run `orbweave down` there and `orbweave up -d` there")
 }
 
-/// The names of the voters that pass a test.
+/// Returns the names of the voters that match the predicate.
 pub fn names(voters: &[VoterView], test: impl Fn(&VoterView) -> bool) -> Vec<String> {
     voters.iter().filter(|voter| test(voter)).map(|voter| voter.name.clone()).collect()
 }

@@ -2,9 +2,9 @@
 
 use super::drain;
 use crate::args::{CordonArgs, DrainArgs, DrainFlags};
+use crate::client::get_optional;
 use crate::client::interrupt::unless_interrupted;
 use crate::client::nodes::find_in_any_zone;
-use crate::client::optional;
 use crate::{output, signing};
 use orbweave_api::Client;
 use orbweave_api::drain::CordonView;
@@ -16,29 +16,29 @@ use orbweave_model::{Hlc, Wall};
 use orbweave_state::record::{Record, RecordKind};
 use std::path::Path;
 
-/// A node takes nothing new.
+/// Stops placing new work on a node.
 pub async fn cordon(client: &Client, dir: &StateDir, args: CordonArgs) -> Result<(), Failure> {
     let (node, changed) =
         submit(client, dir, &args.node, args.operator_key.as_deref(), (Service::Cordoned, false)).await?;
     let name = &node.name;
-    output::say(&match changed {
-        true => format!("Cordoned {name}: it takes nothing new\n"),
-        false => format!("{name} is cordoned already\n"),
+    output::print(&match changed {
+        true => format!("Cordoned {name}: no new work will be placed on it\n"),
+        false => format!("{name} is already cordoned\n"),
     })
 }
 
-/// A node is a place for work again.
+/// Returns a node to service.
 pub async fn uncordon(client: &Client, dir: &StateDir, args: CordonArgs) -> Result<(), Failure> {
     let (node, changed) =
         submit(client, dir, &args.node, args.operator_key.as_deref(), (Service::Open, false)).await?;
     let name = &node.name;
-    output::say(&match changed {
-        true => format!("{name} is a place for work again\n"),
-        false => format!("{name} is in service already\n"),
+    output::print(&match changed {
+        true => format!("Uncordoned {name}: it accepts new work again\n"),
+        false => format!("{name} is already in service\n"),
     })
 }
 
-/// A node takes nothing new, and its replicas, messages and copies of data move to other nodes.
+/// Cordons a node and moves its replicas, messages and copies of data to other nodes.
 pub async fn drain(
     client: &Client,
     dir: &StateDir,
@@ -48,19 +48,22 @@ pub async fn drain(
     let wanted = (Service::Drained, flags.keep_data);
     let (node, changed) = submit(client, dir, &args.node, args.operator_key.as_deref(), wanted).await?;
     let name = &node.name;
-    output::say(&match changed {
-        true if flags.keep_data => format!("Drains {name}: its replicas move, and its copies of data stay\n"),
-        true => format!("Drains {name}: what it holds goes to others\n"),
-        false => format!("{name} is drained already\n"),
+    output::print(&match changed {
+        true if flags.keep_data => {
+            format!("Draining {name}: its replicas move to other nodes, and its copies of data stay\n")
+        }
+        true => format!("Draining {name}: its replicas, messages and data move to other nodes\n"),
+        false => format!("{name} is already drained\n"),
     })?;
     if !args.wait {
         return Ok(());
     }
     let hint = || format!("the drain of {name} continues; to cancel it: orbweave uncordon {name}");
-    unless_interrupted(drain::until_safe(client, &node, args.timeout.0), hint).await
+    unless_interrupted(drain::wait_until_safe(client, &node, args.timeout.0), hint).await
 }
 
-/// Submits a cordon record unless the current one is equal. Returns whether it did.
+/// Submits a cordon record unless the node already has the requested state. Returns the node and whether a
+/// record was submitted.
 async fn submit(
     client: &Client,
     dir: &StateDir,
@@ -70,12 +73,13 @@ async fn submit(
 ) -> Result<(NodeView, bool), Failure> {
     let operator = signing::operator_key(dir, key)?;
     let node = find_in_any_zone(client, node).await?;
-    let current = optional(client, &format!("/v1/nodes/{}/cordon", node.id)).await?.unwrap_or(CordonView {
-        service: node.service,
-        generation: node.service_generation,
-        since_ms: node.service_since_ms,
-        keeps_data: false,
-    });
+    let current =
+        get_optional(client, &format!("/v1/nodes/{}/cordon", node.id)).await?.unwrap_or(CordonView {
+            service: node.service,
+            generation: node.service_generation,
+            since_ms: node.service_since_ms,
+            keeps_data: false,
+        });
     let before = match current.service {
         ServiceView::Open => Service::Open,
         ServiceView::Cordoned => Service::Cordoned,
@@ -87,7 +91,7 @@ async fn submit(
     let status: Status = client.get("/v1/status").await?;
     let cordon = Cordon { generation: current.generation + 1, service };
     let body = if keeps_data { cordon.encode_keeping_data() } else { cordon.encode() };
-    // Later than the record that it replaces, even if this machine's clock is behind.
+    // The timestamp must be later than that of the replaced record, even if the local clock is behind.
     let hlc = Hlc { wall: Wall(output::now_ms().max(current.since_ms + 1)), count: 0 };
     let record = Record::sign(&operator, status.mesh, RecordKind::CORDON, &node.id.to_string(), hlc, body);
     client.post_bytes("/v1/records", record.into()).await?;

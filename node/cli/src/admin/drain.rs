@@ -1,6 +1,6 @@
 //! `drain --wait`: waits until stopping a node loses neither data nor a quorum.
 
-use crate::client::optional;
+use crate::client::get_optional;
 use crate::client::workloads::describe;
 use crate::output;
 use crate::output::progress::Progress;
@@ -16,22 +16,22 @@ use tokio::time::Instant;
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// A blocker that needs the operator fails the command after this time. A node that has just joined may clear it.
 const STUCK_TIMEOUT: Duration = Duration::from_secs(5);
-/// The time for the mesh to use a node that has just joined.
+/// Time allowed for the mesh to start using a node that has just joined.
 const SPARE_TIMEOUT: Duration = Duration::from_secs(15);
-/// Replicas, and blockers, that an error lists.
+/// Maximum number of replicas, and of blockers, that an error lists.
 const LISTED_MAX: usize = 20;
 
-/// Returns once the node can be stopped. Otherwise the error lists what is at risk.
-pub async fn until_safe(client: &Client, node: &NodeView, timeout: Duration) -> Result<(), Failure> {
+/// Returns once the node can safely be stopped. Otherwise, the error lists the data and replicas at risk.
+pub async fn wait_until_safe(client: &Client, node: &NodeView, timeout: Duration) -> Result<(), Failure> {
     let (name, started) = (&node.name, Instant::now());
     let (mut progress, mut stuck_since) = (Progress::new(), None);
     loop {
         // Replicas first: they can publish messages until they stop.
         let mut replicas: Vec<InstanceView> = client.get("/v1/instances").await?;
         replicas.retain(|replica| replica.node == Some(node.id));
-        let mut view = match optional(client, &format!("/v1/nodes/{}/drain", node.id)).await? {
+        let mut view = match get_optional(client, &format!("/v1/nodes/{}/drain", node.id)).await? {
             Some(view) => view,
-            None => of_older_node(client, node).await?,
+            None => check_older_node(client, node).await?,
         };
         if view.blockers.is_empty() && !replicas.is_empty() {
             view.blockers.push(Blocker::replicas(name, replicas.len()));
@@ -58,13 +58,13 @@ pub async fn until_safe(client: &Client, node: &NodeView, timeout: Duration) -> 
         let is_stuck = stuck_since.is_some_and(|since: Instant| since.elapsed() >= STUCK_TIMEOUT);
         if is_stuck || started.elapsed() >= timeout {
             let after = if is_stuck { String::new() } else { format!("after {}, ", Span(timeout)) };
-            return Err(not_safe(client, name, &after, &view, &replicas).await?);
+            return Err(unsafe_to_stop_error(client, name, &after, &view, &replicas).await?);
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
-async fn not_safe(
+async fn unsafe_to_stop_error(
     client: &Client,
     name: &str,
     after: &str,
@@ -94,15 +94,16 @@ async fn not_safe(
     Ok(Failure::new(text).fix(format!("{fix}. To cancel the drain: `orbweave uncordon {name}`")))
 }
 
-/// The checks that a released node's routes allow. They apply while its program has been replaced on disk only.
-async fn of_older_node(client: &Client, node: &NodeView) -> Result<DrainView, Failure> {
+/// Runs the drain checks that are possible with the routes of an earlier release. This applies while the
+/// node's executable has been upgraded on disk but the node has not been restarted.
+async fn check_older_node(client: &Client, node: &NodeView) -> Result<DrainView, Failure> {
     let (mut view, name) = (DrainView::default(), &node.name);
     let nodes: Vec<NodeView> = client.get("/v1/nodes").await?;
     let workloads: Vec<WorkloadView> = client.get("/v1/workloads").await?;
     for workload in workloads {
-        let Some(known) = describe(client, &workload.name).await? else { continue };
-        let exclusive = known.exclusive.map(|exclusive| [exclusive.voters, exclusive.before]);
-        let sets = exclusive.or(known.stores.map(|stores| [stores.voters, stores.before]));
+        let Some(details) = describe(client, &workload.name).await? else { continue };
+        let exclusive = details.exclusive.map(|exclusive| [exclusive.voters, exclusive.before]);
+        let sets = exclusive.or(details.stores.map(|stores| [stores.voters, stores.before]));
         let lacks_quorum = sets.iter().flatten().filter(|voters| voters.contains(&node.id)).any(|voters| {
             let remains = |other: &&NodeView| other.id != node.id && other.state == NodeState::Alive;
             nodes.iter().filter(remains).filter(|other| voters.contains(&other.id)).count()
@@ -119,11 +120,11 @@ async fn of_older_node(client: &Client, node: &NodeView) -> Result<DrainView, Fa
         }
     }
     let queues: Option<Vec<QueueView>> =
-        if node.this { optional(client, "/v1/messages").await? } else { None };
+        if node.this { get_optional(client, "/v1/messages").await? } else { None };
     let messages: u64 = queues.iter().flatten().map(|queue| queue.messages).sum();
     if messages > 0 {
         view.blockers
-            .push(Blocker::pending(format!("messages still wait on the disk of {name}: {messages}")));
+            .push(Blocker::pending(format!("messages still queued on the disk of {name}: {messages}")));
     }
     view.notes.push(format!(
         "the node that was queried is too old to check secrets, jobs and other nodes' messages: keep the disk of {name}"

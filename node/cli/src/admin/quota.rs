@@ -1,4 +1,4 @@
-//! `quota`: what all workloads of a namespace together may have.
+//! `quota`: limits the total resources of the workloads in a namespace.
 
 use crate::args::{QuotaCommand, QuotaListArgs, QuotaRemoveArgs, QuotaSetArgs};
 use crate::output::{self, Format, Paint, cell, table};
@@ -15,7 +15,7 @@ use orbweave_scheduler::quota::Bounds;
 use orbweave_state::record::{Record, RecordKind};
 use std::path::Path;
 
-/// Does what was said.
+/// Runs a `quota` subcommand.
 pub async fn run(client: &Client, dir: &StateDir, command: QuotaCommand) -> Result<(), Failure> {
     match command {
         QuotaCommand::Ls(args) => list(client, args).await,
@@ -27,34 +27,34 @@ pub async fn run(client: &Client, dir: &StateDir, command: QuotaCommand) -> Resu
 async fn list(client: &Client, args: QuotaListArgs) -> Result<(), Failure> {
     let quotas: Vec<QuotaView> = client.get("/v1/quotas").await?;
     match args.output.format {
-        Format::Json => output::say_json(&quotas),
+        Format::Json => output::print_json(&quotas),
         Format::Text if quotas.is_empty() => {
             output::note("Nothing is deployed, and no namespace has a quota");
             Ok(())
         }
-        Format::Text => output::say(&text(&quotas)),
+        Format::Text => output::print(&format_quotas(&quotas)),
     }
 }
 
-fn text(quotas: &[QuotaView]) -> String {
+fn format_quotas(quotas: &[QuotaView]) -> String {
     let header = ["NAMESPACE", "REPLICAS", "CPU", "MEMORY", "ACCELERATORS", "NOT COVERED"];
     table(&header, quotas.iter().map(row).collect())
 }
 
 fn row(quota: &QuotaView) -> Vec<Cell> {
     let (used, bounds) = (&quota.used, &quota.bounds);
-    let of = |used: String, bound: Option<String>| {
-        cell(format!("{used}/{}", bound.as_deref().unwrap_or("-")), None)
+    let usage_cell = |used: String, limit: Option<String>| {
+        cell(format!("{used}/{}", limit.as_deref().unwrap_or("-")), None)
     };
     let thousandths = |milli: u64| Thousandths(milli).to_string();
     let memory = |bytes: u64| Memory(bytes).to_string();
     let uncovered = (quota.uncovered > 0).then_some(Paint::Yellow);
     vec![
         cell(quota.namespace.as_str(), None),
-        of(used.instances.to_string(), bounds.instances.map(|n| n.to_string())),
-        of(thousandths(used.cpu_milli.into()), bounds.cpu_milli.map(thousandths)),
-        of(memory(used.memory_bytes), bounds.memory_bytes.map(memory)),
-        of(thousandths(used.accelerator_milli.into()), bounds.accelerator_milli.map(thousandths)),
+        usage_cell(used.instances.to_string(), bounds.instances.map(|n| n.to_string())),
+        usage_cell(thousandths(used.cpu_milli.into()), bounds.cpu_milli.map(thousandths)),
+        usage_cell(memory(used.memory_bytes), bounds.memory_bytes.map(memory)),
+        usage_cell(thousandths(used.accelerator_milli.into()), bounds.accelerator_milli.map(thousandths)),
         cell(quota.uncovered.to_string(), uncovered),
     ]
 }
@@ -67,14 +67,14 @@ async fn set(client: &Client, dir: &StateDir, args: QuotaSetArgs) -> Result<(), 
         accelerator_milli: args.bounds.accelerators.map(|accelerators| accelerators.0),
     };
     let namespace = &args.namespace;
-    say(client, dir, namespace, args.admission_key.as_deref(), bounds).await?;
-    output::say(&format!("Namespace {namespace} has a quota now\n"))?;
+    submit_quota(client, dir, namespace, args.admission_key.as_deref(), bounds).await?;
+    output::print(&format!("Set the quota of namespace {namespace}\n"))?;
     let quotas: Vec<QuotaView> = client.get("/v1/quotas").await?;
     let uncovered =
         quotas.iter().find(|quota| quota.namespace == *namespace).map_or(0, |quota| quota.uncovered);
     if uncovered > 0 {
         output::note(&format!(
-            "It does not cover {uncovered} replicas that are wanted: they end; see `orbweave quota ls`"
+            "{uncovered} desired replicas exceed the quota and will not run; see `orbweave quota ls`"
         ));
     }
     Ok(())
@@ -86,12 +86,12 @@ async fn remove(client: &Client, dir: &StateDir, args: QuotaRemoveArgs) -> Resul
     if !quotas.iter().any(|quota| quota.namespace == *namespace && quota.bounds != Bounds::default()) {
         return Err(Failure::new(format!("{namespace} has no quota")).fix("see `orbweave quota ls`"));
     }
-    say(client, dir, namespace, args.admission_key.as_deref(), Bounds::default()).await?;
-    output::say(&format!("Namespace {namespace} has no quota any more\n"))
+    submit_quota(client, dir, namespace, args.admission_key.as_deref(), Bounds::default()).await?;
+    output::print(&format!("Removed the quota of namespace {namespace}\n"))
 }
 
-/// Says what a namespace may have from now on.
-async fn say(
+/// Submits a quota record with the namespace's new limits.
+async fn submit_quota(
     client: &Client,
     dir: &StateDir,
     namespace: &Namespace,
@@ -103,7 +103,7 @@ async fn say(
     let quotas: Vec<QuotaView> = client.get("/v1/quotas").await?;
     let before = quotas.iter().find(|quota| quota.namespace == *namespace);
     let generation = before.map_or(0, |quota| quota.generation) + 1;
-    // After the one that it replaces, also where this machine's clock is behind.
+    // The timestamp must be later than that of the replaced record, even if the local clock is behind.
     let wall = Wall(output::now_ms().max(before.map_or(0, |quota| quota.since_ms + 1)));
     let hlc = Hlc { wall, count: 0 };
     let body = Quota { generation, bounds }.encode();
@@ -118,7 +118,7 @@ mod tests {
     use orbweave_model::Resources;
 
     #[test]
-    fn what_is_used_stands_before_its_bound() {
+    fn usage_is_shown_before_its_limit() {
         let used = Resources {
             cpu_milli: 1_500,
             memory_bytes: 64 << 20,
@@ -141,6 +141,6 @@ mod tests {
             "tenant     3/3       1500m/2  64Mi/-  0/-           2",
         ];
         let quotas = [quota("default", Bounds::default(), 0), quota("tenant", bounds, 2)];
-        assert_eq!(text(&quotas), lines.join("\n") + "\n");
+        assert_eq!(format_quotas(&quotas), lines.join("\n") + "\n");
     }
 }

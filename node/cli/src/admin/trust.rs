@@ -1,4 +1,4 @@
-//! `revoke` and `grant`: whom the mesh trusts, signed with its root keys.
+//! `revoke` and `grant`: change which keys the mesh trusts, with statements signed by its root keys.
 
 mod revoke;
 mod successors;
@@ -15,7 +15,7 @@ use orbweave_model::{Hash, Hlc, Wall};
 use orbweave_state::record::{Record, RecordKind};
 use orbweave_trust::{SecretKey, TrustStatement};
 
-/// A key has roles in this mesh, until a moment.
+/// Grants roles in this mesh to a key for a limited time.
 pub async fn grant(client: &Client, dir: &StateDir, args: GrantArgs) -> Result<(), Failure> {
     let roots = signing::root_keys(dir, &args.root_keys)?;
     let key = match (args.key, &args.key_file) {
@@ -23,22 +23,24 @@ pub async fn grant(client: &Client, dir: &StateDir, args: GrantArgs) -> Result<(
         (None, Some(file)) if dir.has(file)? => read_key_file(file)?.public(),
         (None, Some(file)) => {
             let key = dir.create_key_at(&std::path::absolute(file).map_err(Failure::new)?)?;
-            output::note(&format!("Drew a key: {}, readable by you alone", file.display()));
+            output::note(&format!("Generated a key: {}, readable only by you", file.display()));
             key.public()
         }
-        (None, None) => return Err(Failure::new("no key is named").fix("give one, or --key-file FILE")),
+        (None, None) => {
+            return Err(Failure::new("no key is specified").fix("pass a public key, or --key-file FILE"));
+        }
     };
-    if revoke::report_on(client, key).await?.is_some_and(|report| report.is_revoked) {
+    if revoke::fetch_key_report(client, key).await?.is_some_and(|report| report.is_revoked) {
         return Err(Failure::new(format!(
             "the key {} is revoked, and a revocation is permanent",
             key.short()
         ))
-        .fix("grant the role to a new key: give --key-file with a file that does not exist yet"));
+        .fix("grant the role to a new key: pass --key-file with a file that does not exist yet"));
     }
     let not_after = Wall(output::now_ms()) + args.lasts.0;
     let roots: Vec<&SecretKey> = roots.iter().collect();
     submit(client, &roots, &TrustStatement::Delegate { key, roles: args.roles, not_after }).await?;
-    output::say(&format!("{key} may {} until {not_after} UTC\n", args.roles))
+    output::print(&format!("{key} may {} until {not_after} UTC\n", args.roles))
 }
 
 async fn submit(client: &Client, roots: &[&SecretKey], statement: &TrustStatement) -> Result<(), Failure> {

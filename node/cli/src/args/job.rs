@@ -61,7 +61,7 @@ pub struct JobRunArgs {
     #[arg(long, value_name = "JOB", conflicts_with_all = ["input", "lines"])]
     pub from: Option<WorkloadName>,
     /// Set an environment variable for the tasks; may be repeated
-    #[arg(short, long, value_name = "NAME=VALUE", value_parser = variable)]
+    #[arg(short, long, value_name = "NAME=VALUE", value_parser = parse_env_var)]
     pub env: Vec<(String, String)>,
     /// Run only on nodes whose labels match this selector, such as 'tier=edge, !spot'
     #[arg(long, value_name = "CONDITIONS", default_value = "", hide_default_value = true)]
@@ -159,7 +159,7 @@ pub struct JobCancelArgs {
     pub operator_key: Option<PathBuf>,
 }
 
-fn variable(text: &str) -> Result<(String, String), String> {
+fn parse_env_var(text: &str) -> Result<(String, String), String> {
     match text.split_once('=') {
         Some((name, value)) if !name.is_empty() => Ok((name.to_owned(), value.to_owned())),
         _ => Err("write NAME=VALUE".to_owned()),

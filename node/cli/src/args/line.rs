@@ -22,19 +22,22 @@ pub(crate) fn command() -> clap::Command {
     let released = Cli::command()
         .mut_subcommand("up", node_flags::add_to)
         .mut_subcommand("join", node_flags::add_to)
-        .mut_subcommand("drain", with::<super::DrainFlags>)
-        .mut_subcommand("revoke", with::<crate::args::trust::RevokeFlags>)
-        .mut_subcommand("voters", with::<super::VotersFlags>);
-    super::help::with_groups(keeping_about(released, AddedCommand::augment_subcommands))
+        .mut_subcommand("drain", with_flags::<super::DrainFlags>)
+        .mut_subcommand("revoke", with_flags::<crate::args::trust::RevokeFlags>)
+        .mut_subcommand("voters", with_flags::<super::VotersFlags>);
+    super::help::with_groups(augment_keeping_about(released, AddedCommand::augment_subcommands))
 }
 
 /// Adds the flags `F` to a subcommand.
-pub(super) fn with<F: Args>(command: clap::Command) -> clap::Command {
-    keeping_about(command, F::augment_args)
+pub(super) fn with_flags<F: Args>(command: clap::Command) -> clap::Command {
+    augment_keeping_about(command, F::augment_args)
 }
 
 /// Applies `augment` and restores the description, which derived code overwrites with its type's doc comment.
-fn keeping_about(command: clap::Command, augment: fn(clap::Command) -> clap::Command) -> clap::Command {
+fn augment_keeping_about(
+    command: clap::Command,
+    augment: fn(clap::Command) -> clap::Command,
+) -> clap::Command {
     let about = command.get_about().cloned().unwrap_or_default();
     augment(command).about(about).long_about(None)
 }
@@ -72,19 +75,19 @@ impl Line {
     /// Converts the matches of [`command`].
     pub fn from_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
         let global = GlobalArgs::from_arg_matches(matches)?;
-        let (name, own) =
+        let (name, subcommand_matches) =
             matches.subcommand().ok_or_else(|| clap::Error::new(ErrorKind::MissingSubcommand))?;
         if AddedCommand::has_subcommand(name) {
             return Ok(Self { global, action: Action::Added(AddedCommand::from_arg_matches(matches)?) });
         }
         let (command, node) = match name {
-            "up" => node_flags::read(own, |up: &mut UpArgs| &mut up.node)
+            "up" => node_flags::read(subcommand_matches, |up: &mut UpArgs| &mut up.node)
                 .map(|(args, flags)| (Command::Up(args), flags))?,
-            "join" => node_flags::read(own, |join: &mut JoinArgs| &mut join.up.node)
+            "join" => node_flags::read(subcommand_matches, |join: &mut JoinArgs| &mut join.up.node)
                 .map(|(args, flags)| (Command::Join(args), flags))?,
             _ => (Command::from_arg_matches(matches)?, NodeFlags::default()),
         };
-        let flags = Flags { matches: own.clone(), node: Box::new(node) };
+        let flags = Flags { matches: subcommand_matches.clone(), node: Box::new(node) };
         Ok(Self { global, action: Action::Released(Box::new(command), flags) })
     }
 }

@@ -1,7 +1,7 @@
 //! Node configuration flags, which are saved between starts.
 
 use super::compile::CompileArgs;
-use super::folder::FolderArg;
+use super::path_mapping::FolderArg;
 use clap::{Args, ValueEnum};
 use orbweave_ingress::proxies::IpRange;
 use orbweave_input::address::HostPort;
@@ -207,13 +207,13 @@ impl FromStr for ZoneArg {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let fine = |b: u8| b.is_ascii_alphanumeric() || b"-_.".contains(&b);
-        if (1..=limit::NAME_BYTES_MAX).contains(&text.len()) && text.bytes().all(fine) {
+        let is_allowed = |b: u8| b.is_ascii_alphanumeric() || b"-_.".contains(&b);
+        if (1..=limit::NAME_BYTES_MAX).contains(&text.len()) && text.bytes().all(is_allowed) {
             return Ok(Self(text.to_owned()));
         }
         let max = limit::NAME_BYTES_MAX;
         let text: String = text.chars().take(80).collect();
-        Err(format!("{text:?} is no name of a zone: 1 to {max} letters, digits, '-', '_' and '.'"))
+        Err(format!("{text:?} is not a valid zone name: use 1 to {max} letters, digits, '-', '_' and '.'"))
     }
 }
 
@@ -231,12 +231,12 @@ impl FromStr for InterfaceArg {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let fine = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || b"-:/@.+".contains(&b);
-        if text.contains(':') && text.len() <= 128 && text.bytes().all(fine) {
+        let is_allowed = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || b"-:/@.+".contains(&b);
+        if text.contains(':') && text.len() <= 128 && text.bytes().all(is_allowed) {
             return Ok(Self(text.to_owned()));
         }
         let text: String = text.chars().take(80).collect();
-        Err(format!("{text:?} is no interface: write package:name, or package:name/interface"))
+        Err(format!("{text:?} is not a valid interface: write package:name, or package:name/interface"))
     }
 }
 
@@ -267,13 +267,13 @@ impl FromStr for PeerArg {
     }
 }
 
-/// The highest first port: four are used.
+/// Highest allowed first port. A node uses four consecutive ports.
 pub const PORT_MAX: u32 = 65_532;
 
-/// Replicas that one node may offer to hold.
+/// Highest allowed limit on the replicas of one node.
 pub const INSTANCES_MAX: u32 = 65_536;
 
-/// A path that names the same file from any folder.
+/// Makes a path absolute, so that it is independent of the working directory.
 pub fn absolute(path: &Path) -> PathBuf {
     std::path::absolute(path).unwrap_or_else(|_| path.to_owned())
 }

@@ -1,6 +1,6 @@
 //! Flags of `up` and `join` that the released [`NodeArgs`] lacks.
 
-use super::line::with;
+use super::line::with_flags;
 use super::network::NetworkArgs;
 use super::node::{Forget, NodeArgs};
 use clap::builder::{EnumValueParser, PossibleValue};
@@ -91,7 +91,7 @@ impl ValueEnum for AnyForget {
 
 /// Adds the flags to `up` or `join`. Help lists `--forget` last.
 pub(super) fn add_to(command: clap::Command) -> clap::Command {
-    with::<NodeFlags>(command).mut_arg("forget", |forget| {
+    with_flags::<NodeFlags>(command).mut_arg("forget", |forget| {
         forget.value_parser(EnumValueParser::<AnyForget>::new()).display_order(900)
     })
 }

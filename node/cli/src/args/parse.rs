@@ -1,12 +1,12 @@
-//! Reads the command line, and says of what it does not understand what is to be written instead.
+//! Parses the command line, and suggests the right command for input that it does not recognise.
 
 use super::line::{self, Line};
 use clap::builder::{OsStr as Name, Resettable, StyledStr};
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use std::ffi::{OsStr, OsString};
 
-/// Words of other platforms, and what does the same here.
-const DEEDS: &[(&[&str], &[&str])] = &[
+/// Commands of other platforms, and their equivalents here.
+const COMMAND_SYNONYMS: &[(&[&str], &[&str])] = &[
     (&["apply", "create", "install", "upgrade"], &["deploy"]),
     (&["run"], &["job run", "deploy"]),
     (&["rm", "remove", "destroy", "undeploy", "uninstall"], &["delete"]),
@@ -35,8 +35,8 @@ const DEEDS: &[(&[&str], &[&str])] = &[
     (&["secret delete", "secret remove", "secret unset"], &["secret rm"]),
 ];
 
-/// What somebody may want to see a list of, and the command that has it.
-const LISTS: &[(&[&str], &str)] = &[
+/// Names of resource kinds, and the command that lists each kind.
+const LIST_COMMANDS: &[(&[&str], &str)] = &[
     (&["workload", "workloads", "service", "services", "svc", "deployment", "deployments", "all"], "get"),
     (&["pod", "pods", "po", "replica", "replicas", "instance", "instances", "allocs"], "ps"),
     (&["node", "nodes", "no", "member", "members"], "nodes"),
@@ -48,65 +48,69 @@ const LISTS: &[(&[&str], &str)] = &[
     (&["event", "events", "ev"], "events"),
 ];
 
-/// The command that lists what this word means, as in `get nodes`.
-pub fn list_of(word: &str) -> Option<&'static str> {
-    LISTS.iter().find(|(words, _)| words.contains(&word)).map(|(_, command)| *command)
+/// Returns the command that lists the resource kind `word`, as in `get nodes`.
+pub fn list_command_for(word: &str) -> Option<&'static str> {
+    LIST_COMMANDS.iter().find(|(words, _)| words.contains(&word)).map(|(_, command)| *command)
 }
 
-/// Reads these words and the environment, of which an empty variable stands for none.
-pub fn read(words: &[OsString]) -> Result<Line, clap::Error> {
+/// Parses the arguments and the environment. An empty environment variable counts as unset.
+pub fn parse_args(argv: &[OsString]) -> Result<Line, clap::Error> {
     let is_set = |name: &OsStr| std::env::var_os(name).is_some_and(|value| !value.is_empty());
-    read_with(words, is_set).map_err(|error| {
+    parse_with_env(argv, is_set).map_err(|error| {
         if matches!(error.kind(), ErrorKind::DisplayHelp | ErrorKind::DisplayVersion) {
             return error;
         }
-        // What the environment says would pass for a flag that was given, and stand in the usage.
-        match read_with(words, |_| false) {
-            Err(plain) => explain(plain),
-            Ok(_) => match variable(&error) {
-                Some(name) => with_tip(error, &format!("it is the value of {name}")),
+        // Parse again without the environment, whose values would appear in the usage as if they were flags.
+        match parse_with_env(argv, |_| false) {
+            Err(plain) => add_suggestion(plain),
+            Ok(_) => match env_var_for_error(&error) {
+                Some(name) => {
+                    with_tip(error, &format!("this value comes from the environment variable {name}"))
+                }
                 None => error,
             },
         }
     })
 }
 
-fn read_with(words: &[OsString], is_read: impl Fn(&OsStr) -> bool) -> Result<Line, clap::Error> {
+fn parse_with_env(argv: &[OsString], use_env_var: impl Fn(&OsStr) -> bool) -> Result<Line, clap::Error> {
     let mut command = line::command().mut_args(|arg| {
-        let stays = arg.get_env().is_none_or(&is_read);
-        if stays { arg } else { arg.env(Resettable::<Name>::Reset) }
+        let keep_env = arg.get_env().is_none_or(&use_env_var);
+        if keep_env { arg } else { arg.env(Resettable::<Name>::Reset) }
     });
-    let matches = command.try_get_matches_from_mut(words)?;
+    let matches = command.try_get_matches_from_mut(argv)?;
     Line::from_matches(&matches).map_err(|error| error.format(&mut command))
 }
 
-/// What to write where `deploy` or `plan` was given a file or an image without a flag.
+/// Returns a tip if `deploy` or `plan` was given a file or an image without a flag.
 fn manifest_tip(error: &clap::Error) -> Option<String> {
     let Some(ContextValue::String(word)) = error.get(ContextKind::InvalidArg) else { return None };
-    let within = within(error);
+    let within = parent_commands(error);
     let command = within.split(' ').next().filter(|command| matches!(*command, "deploy" | "plan"))?;
     if error.kind() != ErrorKind::UnknownArgument || word.starts_with('-') {
         return None;
     }
     Some(if word.ends_with(".yaml") || word.ends_with(".yml") {
-        format!("a manifest is named with -f: `orbweave {command} -f {word}`")
+        format!("specify the manifest with -f: `orbweave {command} -f {word}`")
     } else {
         format!("write `orbweave {command} -f MANIFEST`, and name the component in its `spec.component`")
     })
 }
 
-/// Names the command that was meant, where another platform calls it so.
-fn explain(mut error: clap::Error) -> clap::Error {
+/// Adds a tip with the equivalent command if the user typed another platform's command.
+fn add_suggestion(mut error: clap::Error) -> clap::Error {
     if let Some(tip) = manifest_tip(&error) {
         return with_tip(error, &tip);
     }
     let Some(ContextValue::String(word)) = error.get(ContextKind::InvalidSubcommand) else { return error };
-    let phrase = format!("{}{word}", within(&error));
-    let deed = DEEDS.iter().find(|(words, _)| words.contains(&phrase.as_str()));
-    let meant = deed.map(|(_, meant)| meant.join("` or `orbweave "));
-    let Some(meant) = meant.or_else(|| list_of(&phrase).map(str::to_owned)) else { return error };
+    let phrase = format!("{}{word}", parent_commands(&error));
+    let synonym = COMMAND_SYNONYMS.iter().find(|(words, _)| words.contains(&phrase.as_str()));
+    let equivalent = synonym.map(|(_, equivalent)| equivalent.join("` or `orbweave "));
+    let Some(equivalent) = equivalent.or_else(|| list_command_for(&phrase).map(str::to_owned)) else {
+        return error;
+    };
     error.remove(ContextKind::SuggestedSubcommand);
-    with_tip(error, &format!("here it is `orbweave {meant}`"))
+    with_tip(error, &format!("did you mean `orbweave {equivalent}`?"))
 }
 
 fn with_tip(mut error: clap::Error, tip: &str) -> clap::Error {
@@ -114,8 +118,8 @@ fn with_tip(mut error: clap::Error, tip: &str) -> clap::Error {
     error
 }
 
-/// The variable of the environment that stands for the flag with which something is wrong.
-fn variable(error: &clap::Error) -> Option<String> {
+/// Returns the name of the environment variable for the flag that caused the error.
+fn env_var_for_error(error: &clap::Error) -> Option<String> {
     let Some(ContextValue::String(flag)) = error.get(ContextKind::InvalidArg) else { return None };
     let flag = flag.split(' ').next()?.strip_prefix("--")?;
     let command = line::command();
@@ -123,8 +127,8 @@ fn variable(error: &clap::Error) -> Option<String> {
     Some(arg.get_env()?.to_string_lossy().into_owned())
 }
 
-/// The command below which another one is missing, with a space behind it: it stands in the usage.
-fn within(error: &clap::Error) -> String {
+/// Returns the parent subcommands from the error's usage line, each followed by a space.
+fn parent_commands(error: &clap::Error) -> String {
     let Some(ContextValue::StyledStr(usage)) = error.get(ContextKind::Usage) else { return String::new() };
     let usage = usage.to_string();
     let words = usage.split_whitespace().skip(2).take_while(|word| !word.starts_with(['[', '<']));
@@ -135,14 +139,14 @@ fn within(error: &clap::Error) -> String {
 mod tests {
     use super::*;
 
-    fn refused(line: &str) -> String {
+    fn parse_error(line: &str) -> String {
         let words: Vec<OsString> = line.split(' ').map(Into::into).collect();
-        read(&words).unwrap_err().to_string()
+        parse_args(&words).unwrap_err().to_string()
     }
 
     #[test]
-    fn the_words_of_others_lead_to_the_command_that_does_the_same() {
-        for (line, meant) in [
+    fn commands_of_other_platforms_suggest_their_equivalent() {
+        for (line, equivalent) in [
             ("orbweave apply", "`orbweave deploy`"),
             ("orbweave run", "`orbweave job run` or `orbweave deploy`"),
             ("orbweave pods", "`orbweave ps`"),
@@ -153,31 +157,36 @@ mod tests {
             ("orbweave deploy hello.wasm", "`spec.component`"),
             ("orbweave plan registry.example/app:1", "`orbweave plan -f MANIFEST`"),
         ] {
-            let said = refused(line);
-            assert!(said.contains(meant), "{line}: {said}");
+            let message = parse_error(line);
+            assert!(message.contains(equivalent), "{line}: {message}");
         }
     }
 
     #[test]
-    fn every_command_that_is_named_is_there_and_no_other_word_is_one() {
+    fn every_suggested_command_exists_and_no_synonym_is_a_command() {
         let root = line::command();
         let find = |phrase: &str| {
             let mut words = phrase.split(' ');
             words.try_fold(&root, |command, word| command.find_subcommand(word)).is_some()
         };
-        let deeds = DEEDS.iter().flat_map(|(_, meant)| meant.iter().filter(|meant| !meant.starts_with('-')));
-        for command in deeds.chain(LISTS.iter().map(|(_, command)| command)) {
+        let suggested = COMMAND_SYNONYMS
+            .iter()
+            .flat_map(|(_, equivalent)| equivalent.iter().filter(|equivalent| !equivalent.starts_with('-')));
+        for command in suggested.chain(LIST_COMMANDS.iter().map(|(_, command)| command)) {
             assert!(find(command), "{command}");
         }
-        for word in DEEDS.iter().flat_map(|(words, _)| words.iter()) {
+        for word in COMMAND_SYNONYMS.iter().flat_map(|(words, _)| words.iter()) {
             assert!(!find(word), "{word}");
         }
     }
 
     #[test]
-    fn without_a_command_there_is_help() {
-        let said = refused("orbweave");
-        assert!(said.contains("Usage: orbweave [OPTIONS] <COMMAND>") && said.contains("deploy"), "{said}");
-        assert!(refused("orbweave describe").contains("Usage: orbweave describe <NAME>"));
+    fn a_missing_command_prints_help() {
+        let message = parse_error("orbweave");
+        assert!(
+            message.contains("Usage: orbweave [OPTIONS] <COMMAND>") && message.contains("deploy"),
+            "{message}"
+        );
+        assert!(parse_error("orbweave describe").contains("Usage: orbweave describe <NAME>"));
     }
 }

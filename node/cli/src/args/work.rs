@@ -85,8 +85,9 @@ impl FromStr for SlotArg {
     fn from_str(text: &str) -> Result<Self, String> {
         let (name, slot) = match text.split_once('/') {
             Some((name, slot)) => {
-                let slot =
-                    slot.parse().map_err(|_| format!("{slot:?} is no slot: write a number from 0 on"))?;
+                let slot = slot
+                    .parse()
+                    .map_err(|_| format!("{slot:?} is not a valid slot: write a number, starting at 0"))?;
                 (name, Some(slot))
             }
             None => (text, None),
@@ -178,7 +179,7 @@ pub struct ScaleArgs {
     /// Workload name
     pub name: WorkloadName,
     /// Number of replicas, at least 1; use `orbweave delete` to stop a workload
-    #[arg(value_parser = replicas)]
+    #[arg(value_parser = parse_replicas)]
     pub replicas: u32,
     /// Wait until all replicas are running, and report why any are not
     #[arg(long)]
@@ -194,9 +195,9 @@ pub struct ScaleArgs {
     pub output: OutputArg,
 }
 
-fn replicas(text: &str) -> Result<u32, String> {
+fn parse_replicas(text: &str) -> Result<u32, String> {
     quantity::replicas(text, 1..=limit::REPLICAS_MAX).map_err(|error| match text.parse() {
-        Ok(0) => format!("{error}; to end the workload, write `orbweave delete NAME`"),
+        Ok(0) => format!("{error}; to stop the workload, run `orbweave delete NAME`"),
         _ => error.to_string(),
     })
 }

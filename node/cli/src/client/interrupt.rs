@@ -2,18 +2,19 @@
 
 use orbweave_failure::Failure;
 
-/// The exit code of what was interrupted, as shells have it.
-const INTERRUPTED: u8 = 130;
+/// Exit code after Ctrl-C, following the shell convention.
+const EXIT_INTERRUPTED: u8 = 130;
 
-/// Does it to its end, or until somebody interrupts it, who is told what becomes of it.
+/// Awaits `operation`, or fails on Ctrl-C with the text from `hint`, which explains what continues in the
+/// background.
 pub async fn unless_interrupted<T>(
-    doing: impl Future<Output = Result<T, Failure>>,
+    operation: impl Future<Output = Result<T, Failure>>,
     goes_on: impl FnOnce() -> String,
 ) -> Result<T, Failure> {
     tokio::select! {
-        done = doing => done,
+        done = operation => done,
         Ok(()) = tokio::signal::ctrl_c() => {
-            Err(Failure::new("interrupted: it is not waited for any more").fix(goes_on()).code(INTERRUPTED))
+            Err(Failure::new("interrupted: stopped waiting").fix(goes_on()).code(EXIT_INTERRUPTED))
         }
     }
 }

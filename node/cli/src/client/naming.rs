@@ -1,7 +1,7 @@
-//! What is called by a name, and what was perhaps meant where nothing is.
+//! Resolves the names of workloads, jobs and nodes, and suggests alternatives for names that do not exist.
 
-use super::workloads::spec_of;
-use crate::args::parse::list_of;
+use super::workloads::fetch_spec;
+use crate::args::parse::list_command_for;
 use orbweave_api::Client;
 use orbweave_api::job::JobView;
 use orbweave_api::types::{Describe, NodeView, WorkloadView};
@@ -11,44 +11,53 @@ use orbweave_input::nearest;
 use orbweave_model::WorkloadName;
 use std::collections::BTreeSet;
 
-/// Digits of an id that name a node, at least: a slip of the finger should not.
+/// Minimum length of an ID prefix that selects a node, so that a typo does not match one.
 const ID_DIGITS_MIN: usize = 4;
 
-/// The workloads of an application that are not deleted.
-pub async fn parts_of(client: &Client, application: &WorkloadName) -> Result<Vec<WorkloadName>, Failure> {
+/// Returns the workloads of an application that are not deleted.
+pub async fn application_workloads(
+    client: &Client,
+    application: &WorkloadName,
+) -> Result<Vec<WorkloadName>, Failure> {
     let all: Vec<WorkloadView> = client.get("/v1/workloads").await?;
-    Ok(all.into_iter().filter(|w| is_part(w, application)).map(|workload| workload.name).collect())
+    Ok(all.into_iter().filter(|w| is_in_application(w, application)).map(|workload| workload.name).collect())
 }
 
-/// All about a workload. One that was deleted is passed over where an application has its name.
-pub async fn workload(client: &Client, name: &WorkloadName) -> Result<Option<Describe>, Failure> {
+/// Fetches a workload's details. A deleted workload is ignored if an application has the same name.
+pub async fn find_workload(client: &Client, name: &WorkloadName) -> Result<Option<Describe>, Failure> {
     match crate::client::workloads::describe(client, name).await? {
-        Some(known) if known.workload.deleted && !parts_of(client, name).await?.is_empty() => Ok(None),
+        Some(known) if known.workload.deleted && !application_workloads(client, name).await?.is_empty() => {
+            Ok(None)
+        }
         known => Ok(known),
     }
 }
 
-/// Whether a workload is there, as part of this application.
-pub fn is_part(workload: &WorkloadView, application: &WorkloadName) -> bool {
+/// Returns whether a workload belongs to this application and is not deleted.
+pub fn is_in_application(workload: &WorkloadView, application: &WorkloadName) -> bool {
     !workload.deleted && workload.application.as_ref() == Some(application)
 }
 
-/// Nothing can be said of a workload that is not there; an application or a job may have the name.
-pub async fn no_workload(client: &Client, name: &WorkloadName) -> Failure {
+/// Builds the error for a workload that does not exist, checking whether an application, node or job has the
+/// name.
+pub async fn workload_not_found(client: &Client, name: &WorkloadName) -> Failure {
     let workloads: Vec<WorkloadView> = client.get("/v1/workloads").await.unwrap_or_default();
-    if let Some(failure) = other_kind(client, &workloads, name).await {
+    if let Some(failure) = wrong_kind_error(client, &workloads, name).await {
         return failure;
     }
     let failure = Failure::new(format!("no workload is called {name}"));
-    match list_of(name.as_str()) {
-        // As in `get nodes`.
-        Some(command) => failure.fix(format!("for a list, write `orbweave {command}`")),
-        None => failure.fix(instead(name.as_str(), names(&workloads), "see `orbweave get --all`")),
+    match list_command_for(name.as_str()) {
+        // The name is a resource kind, as in `get nodes`.
+        Some(command) => failure.fix(format!("to list them, run `orbweave {command}`")),
+        None => {
+            failure.fix(suggest_name(name.as_str(), candidate_names(&workloads), "see `orbweave get --all`"))
+        }
     }
 }
 
-/// Those of some workloads that are not there yet: what was perhaps meant, and what was said beside the name.
-pub async fn missing<'a>(
+/// Returns a message, with a suggested name, for each workload in `wanted` that is not deployed. Each message
+/// is paired with the text given for that name.
+pub async fn describe_missing<'a>(
     client: &Client,
     wanted: BTreeSet<(&WorkloadName, &'a str)>,
 ) -> Vec<(String, &'a str)> {
@@ -56,21 +65,26 @@ pub async fn missing<'a>(
         return Vec::new();
     }
     let known: Vec<WorkloadView> = client.get("/v1/workloads").await.unwrap_or_default();
-    let is_there = |name: &WorkloadName| known.iter().any(|known| known.name == *name && !known.deleted);
-    let missing = wanted.into_iter().filter(|(name, _)| !is_there(name));
-    let say = |(name, beside): (&WorkloadName, &'a str)| {
-        let instead = instead(name.as_str(), self::names(&known), "deploy it");
-        (format!("No workload is called {name}: {instead}"), beside)
+    let exists = |name: &WorkloadName| known.iter().any(|known| known.name == *name && !known.deleted);
+    let missing = wanted.into_iter().filter(|(name, _)| !exists(name));
+    let describe = |(name, detail): (&WorkloadName, &'a str)| {
+        let instead = suggest_name(name.as_str(), self::candidate_names(&known), "deploy it");
+        (format!("No workload is called {name}: {instead}"), detail)
     };
-    missing.map(say).collect()
+    missing.map(describe).collect()
 }
 
-/// What has the name and is no workload.
-async fn other_kind(client: &Client, workloads: &[WorkloadView], name: &WorkloadName) -> Option<Failure> {
-    let parts: Vec<&str> = workloads.iter().filter(|w| is_part(w, name)).map(|w| w.name.as_str()).collect();
+/// Builds an error if the name belongs to an application, node or job instead of a workload.
+async fn wrong_kind_error(
+    client: &Client,
+    workloads: &[WorkloadView],
+    name: &WorkloadName,
+) -> Option<Failure> {
+    let parts: Vec<&str> =
+        workloads.iter().filter(|w| is_in_application(w, name)).map(|w| w.name.as_str()).collect();
     if !parts.is_empty() {
         return Some(
-            Failure::new(format!("{name} is an application, and this is about one workload"))
+            Failure::new(format!("{name} is an application, but this command takes a single workload"))
                 .fix(format!("name one of its workloads: {}", parts.join(", "))),
         );
     }
@@ -88,8 +102,8 @@ async fn other_kind(client: &Client, workloads: &[WorkloadView], name: &Workload
     )
 }
 
-/// Nothing can be said of a job that is not there; a workload may have the name.
-pub async fn no_job(client: &Client, name: &WorkloadName) -> Failure {
+/// Builds the error for a job that does not exist, checking whether a workload has the name.
+pub async fn job_not_found(client: &Client, name: &WorkloadName) -> Failure {
     let workloads: Vec<WorkloadView> = client.get("/v1/workloads").await.unwrap_or_default();
     if workloads.iter().any(|w| w.name == *name && !w.deleted) {
         return Failure::new(format!("no job is called {name}, but a workload is"))
@@ -97,46 +111,46 @@ pub async fn no_job(client: &Client, name: &WorkloadName) -> Failure {
     }
     let jobs: Vec<JobView> = client.get("/v1/jobs").await.unwrap_or_default();
     let names = jobs.iter().map(|job| job.name.as_str());
-    Failure::new(format!("no job is called {name}")).fix(instead(
+    Failure::new(format!("no job is called {name}")).fix(suggest_name(
         name.as_str(),
         names,
         "see `orbweave job ls`",
     ))
 }
 
-/// The node of this name, or whose id begins so.
+/// Finds the node with this name or ID prefix.
 pub async fn find_node(client: &Client, name: &str) -> Result<NodeView, Failure> {
     let nodes: Vec<NodeView> = client.get("/v1/nodes").await?;
-    one_of(&nodes, name)?.cloned().ok_or_else(|| no_node(&nodes, name))
+    match_node(&nodes, name)?.cloned().ok_or_else(|| node_not_found(&nodes, name))
 }
 
-/// None of these nodes has the name.
-pub fn no_node(nodes: &[NodeView], name: &str) -> Failure {
-    Failure::new(format!("no node is called {name:?}")).fix(instead(
+/// Builds the error for a name that matches none of `nodes`.
+pub fn node_not_found(nodes: &[NodeView], name: &str) -> Failure {
+    Failure::new(format!("no node is called {name:?}")).fix(suggest_name(
         name,
         nodes.iter().map(|node| &*node.name),
-        "see `orbweave nodes`; one of another zone is known to the nodes there (`--dir`)",
+        "see `orbweave nodes`; for a node of another zone, run the command on a node in that zone (`--dir`)",
     ))
 }
 
-/// Neither a workload nor one of these nodes has the name.
-pub async fn nothing(client: &Client, nodes: &[NodeView], name: &str) -> Failure {
+/// Builds the error for a name that matches neither a workload nor any of `nodes`.
+pub async fn name_not_found(client: &Client, nodes: &[NodeView], name: &str) -> Failure {
     let workloads: Vec<WorkloadView> = client.get("/v1/workloads").await.unwrap_or_default();
     if let Ok(name) = name.parse()
-        && let Some(failure) = other_kind(client, &workloads, &name).await
+        && let Some(failure) = wrong_kind_error(client, &workloads, &name).await
     {
         return failure;
     }
-    let known = names(&workloads).chain(nodes.iter().map(|node| &*node.name));
-    Failure::new(format!("no workload and no node is called {name:?}")).fix(instead(
+    let known = candidate_names(&workloads).chain(nodes.iter().map(|node| &*node.name));
+    Failure::new(format!("no workload or node is called {name:?}")).fix(suggest_name(
         name,
         known,
-        "see `orbweave get --all` for workloads, and `orbweave nodes`",
+        "see `orbweave get --all` for workloads, and `orbweave nodes` for nodes",
     ))
 }
 
-/// The one of these nodes that is meant, if there is any.
-pub fn one_of<'a>(nodes: &'a [NodeView], name: &str) -> Result<Option<&'a NodeView>, Failure> {
+/// Returns the node that matches a name or ID prefix, if any. Fails if several match.
+pub fn match_node<'a>(nodes: &'a [NodeView], name: &str) -> Result<Option<&'a NodeView>, Failure> {
     let by_name = nodes.iter().any(|n| n.name == name);
     let matches = |n: &&NodeView| match by_name {
         true => n.name == name,
@@ -144,38 +158,39 @@ pub fn one_of<'a>(nodes: &'a [NodeView], name: &str) -> Result<Option<&'a NodeVi
     };
     let mut found = nodes.iter().filter(matches);
     match (found.next(), found.count()) {
-        (Some(_), more) if more > 0 => Err(Failure::new(format!("{} nodes are meant by {name:?}", more + 1))
-            .fix("give more of the id: see `orbweave nodes`")),
+        (Some(_), more) if more > 0 => Err(Failure::new(format!("{} nodes match {name:?}", more + 1))
+            .fix("use a longer ID prefix: see `orbweave nodes`")),
         (found, _) => Ok(found),
     }
 }
 
-/// What can be named where a workload is asked for. An application then says what it consists of.
-fn names(workloads: &[WorkloadView]) -> impl Iterator<Item = &str> {
-    let there = workloads.iter().filter(|workload| !workload.deleted);
-    there
+/// Returns the names to suggest for a workload argument. Applications are included, because naming one lists
+/// its workloads.
+fn candidate_names(workloads: &[WorkloadView]) -> impl Iterator<Item = &str> {
+    let deployed = workloads.iter().filter(|workload| !workload.deleted);
+    deployed
         .flat_map(|workload| [Some(&workload.name), workload.application.as_ref()])
         .flatten()
         .map(|n| n.as_str())
 }
 
-/// What to do about a name that nothing has: take the nearest one, or look at all.
-fn instead<'a>(given: &str, known: impl IntoIterator<Item = &'a str>, see: &str) -> String {
-    // It may have come just now.
+/// Builds the fix for an unknown name: the closest known name, if there is one, followed by `hint`.
+fn suggest_name<'a>(given: &str, known: impl IntoIterator<Item = &'a str>, hint: &str) -> String {
+    // The name may have been created since the lookup failed.
     let others = known.into_iter().filter(|name| *name != given);
     match nearest(given, others) {
-        Some(name) => format!("did you mean {name}? Or {see}"),
-        None => see.to_owned(),
+        Some(name) => format!("did you mean {name}? Or {hint}"),
+        None => hint.to_owned(),
     }
 }
 
-/// What is wanted of a workload that is there. Fields that only a newer version knows are lost when
-/// it is handed in again.
-pub async fn wanted(client: &Client, name: &WorkloadName) -> Result<WorkloadSpec, Failure> {
-    let known = spec_of(client, name).await?.filter(|spec| !spec.deleted);
+/// Fetches the specification of a workload that must exist and not be deleted. Fields added by a newer
+/// version are lost if the result is submitted again.
+pub async fn fetch_deployed_spec(client: &Client, name: &WorkloadName) -> Result<WorkloadSpec, Failure> {
+    let known = fetch_spec(client, name).await?.filter(|spec| !spec.deleted);
     match known {
         Some(known) => Ok(known),
-        None => Err(no_workload(client, name).await),
+        None => Err(workload_not_found(client, name).await),
     }
 }
 
@@ -184,11 +199,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_nearest_name_is_offered_beside_the_command_that_lists_all() {
-        let see = "see `orbweave nodes`";
-        let said = |given| instead(given, ["edge-1", "cloud"], see);
-        assert_eq!(said("clod"), "did you mean cloud? Or see `orbweave nodes`");
-        assert_eq!(said("nobody"), see);
-        assert_eq!(instead("cloud", [], see), see);
+    fn the_closest_name_is_suggested_with_the_listing_command() {
+        let hint = "see `orbweave nodes`";
+        let suggest = |given| suggest_name(given, ["edge-1", "cloud"], hint);
+        assert_eq!(suggest("clod"), "did you mean cloud? Or see `orbweave nodes`");
+        assert_eq!(suggest("nobody"), hint);
+        assert_eq!(suggest_name("cloud", [], hint), hint);
     }
 }

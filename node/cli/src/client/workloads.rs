@@ -12,17 +12,17 @@ use orbweave_state::record::{Record, RecordKind};
 use orbweave_trust::SecretKey;
 use std::fmt::Display;
 
-/// All about a workload; none where there never was one.
+/// Fetches a workload's details. Returns `None` if it was never deployed.
 pub async fn describe(client: &Client, name: &WorkloadName) -> Result<Option<Describe>, Failure> {
-    described(client, &format!("/v1/workloads/{name}")).await
+    fetch_description(client, &format!("/v1/workloads/{name}")).await
 }
 
-/// The same with what the nodes that hold replicas say of them.
+/// Like [`describe`], but includes the replica details reported by the nodes that hold replicas.
 pub async fn describe_everywhere(client: &Client, name: &WorkloadName) -> Result<Option<Describe>, Failure> {
-    described(client, &format!("/v1/workloads/{name}?everywhere=true")).await
+    fetch_description(client, &format!("/v1/workloads/{name}?everywhere=true")).await
 }
 
-async fn described(client: &Client, path: &str) -> Result<Option<Describe>, Failure> {
+async fn fetch_description(client: &Client, path: &str) -> Result<Option<Describe>, Failure> {
     match client.get::<Describe>(path).await {
         Ok(known) => Ok(Some(known)),
         Err(ClientError::Refused(ApiError { status: StatusCode::NOT_FOUND, .. })) => Ok(None),
@@ -30,21 +30,25 @@ async fn described(client: &Client, path: &str) -> Result<Option<Describe>, Fail
     }
 }
 
-/// What is wanted of a workload, a deletion too; none where there never was one.
-pub async fn spec_of(client: &Client, name: &WorkloadName) -> Result<Option<WorkloadSpec>, Failure> {
+/// Fetches a workload's current specification, which may be a deletion. Returns `None` if it was never
+/// deployed.
+pub async fn fetch_spec(client: &Client, name: &WorkloadName) -> Result<Option<WorkloadSpec>, Failure> {
     read_spec(client, name, WorkloadSpec::decode).await
 }
 
-/// The same; also none for whoever may only read.
-pub async fn spec_if_allowed(client: &Client, name: &WorkloadName) -> Result<Option<WorkloadSpec>, Failure> {
+/// Like [`fetch_spec`], but also returns `None` if the client has read-only access.
+pub async fn fetch_spec_if_allowed(
+    client: &Client,
+    name: &WorkloadName,
+) -> Result<Option<WorkloadSpec>, Failure> {
     match client.get_bytes(&format!("/v1/workloads/{name}/spec")).await {
         Err(ClientError::Refused(ApiError { status: StatusCode::FORBIDDEN, .. })) => Ok(None),
-        answer => decoded(name, answer, WorkloadSpec::decode),
+        answer => decode_spec_response(name, answer, WorkloadSpec::decode),
     }
 }
 
-/// What its record says beside that; nothing once it is deleted.
-pub async fn options_of(client: &Client, name: &WorkloadName) -> Result<WorkloadOptions, Failure> {
+/// Fetches the options stored next to a workload's specification. Returns the defaults if there is no record.
+pub async fn fetch_options(client: &Client, name: &WorkloadName) -> Result<WorkloadOptions, Failure> {
     Ok(read_spec(client, name, WorkloadOptions::decode).await?.unwrap_or_default())
 }
 
@@ -53,10 +57,10 @@ async fn read_spec<T, E: Display>(
     name: &WorkloadName,
     decode: fn(&[u8]) -> Result<T, E>,
 ) -> Result<Option<T>, Failure> {
-    decoded(name, client.get_bytes(&format!("/v1/workloads/{name}/spec")).await, decode)
+    decode_spec_response(name, client.get_bytes(&format!("/v1/workloads/{name}/spec")).await, decode)
 }
 
-fn decoded<T, E: Display>(
+fn decode_spec_response<T, E: Display>(
     name: &WorkloadName,
     answer: Result<Bytes, ClientError>,
     decode: fn(&[u8]) -> Result<T, E>,
@@ -64,13 +68,13 @@ fn decoded<T, E: Display>(
     match answer {
         Ok(bytes) => decode(&bytes)
             .map(Some)
-            .map_err(|e| Failure::new(format!("what the node says of {name} cannot be read: {e}"))),
+            .map_err(|e| Failure::new(format!("cannot decode the node's specification of {name}: {e}"))),
         Err(ClientError::Refused(ApiError { status: StatusCode::NOT_FOUND, .. })) => Ok(None),
         Err(error) => Err(error.into()),
     }
 }
 
-/// Hands a new generation in. What is said beside its specification stays.
+/// Submits a new generation of a workload, keeping its current options.
 pub async fn submit(
     client: &Client,
     operator: &SecretKey,
@@ -78,24 +82,24 @@ pub async fn submit(
     name: &WorkloadName,
     spec: &WorkloadSpec,
 ) -> Result<(), Failure> {
-    let options = options_of(client, name).await?;
-    submit_with(client, operator, mesh, name, (spec, &options)).await
+    let options = fetch_options(client, name).await?;
+    submit_with_options(client, operator, mesh, name, (spec, &options)).await
 }
 
-pub async fn submit_with(
+pub async fn submit_with_options(
     client: &Client,
     operator: &SecretKey,
     mesh: MeshId,
     name: &WorkloadName,
     (spec, options): (&WorkloadSpec, &WorkloadOptions),
 ) -> Result<(), Failure> {
-    // After the one that it replaces, also where this machine's clock is behind.
-    let said = describe(client, name).await?.map(|known| Wall(known.workload.created_ms));
-    let after = said.map_or(0, |said| said.0 + 1);
+    // The timestamp must be later than that of the replaced record, even if the local clock is behind.
+    let previous_time = describe(client, name).await?.map(|known| Wall(known.workload.created_ms));
+    let after = previous_time.map_or(0, |previous_time| previous_time.0 + 1);
     let hlc = Hlc { wall: Wall(output::now_ms().max(after)), count: 0 };
-    let before = spec_of(client, name).await?;
+    let before = fetch_spec(client, name).await?;
     let mut spec = spec.clone();
-    spec.grow_from(before.as_ref().zip(said), hlc.wall);
+    spec.grow_from(before.as_ref().zip(previous_time), hlc.wall);
     let spec = &spec;
     let sign = |spec: &WorkloadSpec| {
         Record::sign(operator, mesh, RecordKind::WORKLOAD, name.as_str(), hlc, spec.encode_with(options))
@@ -105,15 +109,16 @@ pub async fn submit_with(
         && rollout.previous.is_some()
     {
         output::note(&format!(
-            "{name} is too large to carry what ran before: all replicas change at once, and cannot go back"
+            "the record of {name} is too large to include the previous revision: all replicas are updated \
+             at the same time, and cannot be rolled back"
         ));
         let rollout = Some(Rollout { previous: None, ..rollout.clone() });
         record = sign(&WorkloadSpec { rollout, ..spec.clone() });
     }
     if record.len() > limit::RECORD_BYTES_MAX {
-        let (have, max) = (record.len(), limit::RECORD_BYTES_MAX);
+        let (size, max) = (record.len(), limit::RECORD_BYTES_MAX);
         return Err(Failure::new(format!(
-            "the workload has {have} bytes in all, more than the {max} allowed"
+            "the workload's record is {size} bytes, which exceeds the limit of {max}"
         ))
         .fix("shorten `spec.env`"));
     }

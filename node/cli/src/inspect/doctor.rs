@@ -1,9 +1,9 @@
-//! `doctor`: what the node says of itself, what its files say, and the command that mends each.
+//! `doctor`: reports the problems found by the node and in its files, each with the command that fixes it.
 
 use crate::args::{Cli, Command, ListArgs, UpArgs};
 use crate::node::settings::Settings;
 use crate::node::up;
-use crate::output::{self, Format, Paint, fails, hints, paint, printable};
+use crate::output::{self, Format, Paint, hints, is_failure, paint, printable};
 use clap::Parser;
 use http::StatusCode;
 use orbweave_api::finding::{Finding, Level};
@@ -13,78 +13,85 @@ use orbweave_failure::Failure;
 use orbweave_host::doctor::{files, sorted};
 use orbweave_model::Wall;
 
-/// Prints all findings, the worst first. The exit code is 1 if something is wrong.
+/// Prints all findings, the most severe first. The exit code is 1 if there is a problem.
 pub async fn run(client: &Client, dir: &StateDir, with_files: bool, args: ListArgs) -> Result<(), Failure> {
     let found = findings(client, dir, with_files).await?;
     match args.output.format {
-        Format::Json => output::say_json(&found)?,
-        Format::Text => output::say(&text(&found, output::colour_on_stdout()))?,
+        Format::Json => output::print_json(&found)?,
+        Format::Text => output::print(&format_findings(&found, output::colour_on_stdout()))?,
     }
-    if found.iter().any(fails) { Err(Failure::only_code(1)) } else { Ok(()) }
+    if found.iter().any(is_failure) { Err(Failure::only_code(1)) } else { Ok(()) }
 }
 
-/// Of a node that runs or not. Its files are looked at where it is asked by its state directory.
+/// Collects the findings for a node, whether or not it is running. With `with_files`, also checks the state
+/// directory of a running node.
 pub async fn findings(client: &Client, dir: &StateDir, with_files: bool) -> Result<Vec<Finding>, Failure> {
     let mut found = match client.get::<Vec<Finding>>("/v1/doctor").await {
         Ok(found) => found,
-        Err(ClientError::NotRunning(_)) => return Ok(while_down(dir)),
+        Err(ClientError::NotRunning(_)) => return Ok(offline_findings(dir)),
         Err(ClientError::Refused(refused)) if refused.status == StatusCode::NOT_FOUND => {
-            let what = "the node runs an earlier version, which does not examine itself";
+            let what = "the node runs an earlier version, which has no self-diagnosis";
             vec![Finding::warning("version", what, "orbweave down && orbweave up -d")]
         }
         Err(error) => return Err(error.into()),
     };
     if with_files {
         found.extend(files::always(dir));
-        found.extend(settings(dir));
+        found.extend(check_settings(dir));
     }
     Ok(sorted(found))
 }
 
-fn while_down(dir: &StateDir) -> Vec<Finding> {
+fn offline_findings(dir: &StateDir) -> Vec<Finding> {
     let mut found = files::while_down(dir, Wall(output::now_ms()));
     if dir.is_member() {
-        let settings = settings(dir);
-        // With settings that cannot be read nobody knows where it would listen, and one
-        // that runs has its ports.
-        let listens = if settings.is_some() || files::is_held(dir) { None } else { ports(dir) };
-        found.extend(settings.into_iter().chain(listens));
+        let settings = check_settings(dir);
+        // Skip the port check if the settings are unreadable, because the ports are then unknown, or if a
+        // running node holds them.
+        let port_finding = if settings.is_some() || files::is_held(dir) { None } else { check_ports(dir) };
+        found.extend(settings.into_iter().chain(port_finding));
     }
     let is_blocked = found.iter().any(|finding| finding.level == Level::Error && finding.code != "node");
     for node in found.iter_mut().filter(|finding| is_blocked && finding.code == "node") {
-        node.fix = node.fix.take().map(|fix| format!("first mend the rest; then: {fix}"));
+        node.fix = node.fix.take().map(|fix| format!("fix the other errors first; then: {fix}"));
     }
     sorted(found)
 }
 
-fn of_failure(code: &str, failure: &Failure, otherwise: &str) -> Finding {
-    Finding::error(code, failure.message(), failure.way_out().unwrap_or(otherwise))
+fn finding_from_failure(code: &str, failure: &Failure, default_fix: &str) -> Finding {
+    Finding::error(code, failure.message(), failure.way_out().unwrap_or(default_fix))
 }
 
-/// What was told by flags, and is read at the next start.
-fn settings(dir: &StateDir) -> Option<Finding> {
+/// Checks the saved settings, which the next start reads.
+fn check_settings(dir: &StateDir) -> Option<Finding> {
     let path = dir.settings();
     let at = path.display();
-    if Settings::are_taken_back(dir) {
-        let what = format!("{at} is empty; the next start goes by what the last one was told");
+    if Settings::are_restored_from_backup(dir) {
+        let what = format!("{at} is empty; the next start uses the settings of the last start");
         return Some(Finding::warning("settings", what, "orbweave down; orbweave up -d"));
     }
     if std::fs::metadata(&path).is_ok_and(|meta| meta.len() == 0) {
-        let fix = format!("rm {at}, and give the flags again: orbweave up -d --listen IP --port PORT …");
-        let what = format!("{at} is empty: what the node was told by flags is lost");
+        let fix = format!("rm {at}, and pass the flags again: orbweave up -d --listen IP --port PORT …");
+        let what = format!("{at} is empty: the node's saved flags are lost");
         return Some(Finding::error("settings", what, fix));
     }
-    let unread = Settings::remembered(dir).err()?;
-    Some(of_failure("settings", &unread, &format!("mend {at}, or delete it and give the flags again")))
+    let failure = Settings::load(dir).err()?;
+    Some(finding_from_failure(
+        "settings",
+        &failure,
+        &format!("correct {at}, or delete it and pass the flags again"),
+    ))
 }
 
-/// Whether a node could listen as it was told. The ports are open for no longer than that.
-fn ports(dir: &StateDir) -> Option<Finding> {
+/// Checks that the node could listen on its configured ports. The ports are opened only for the check.
+fn check_ports(dir: &StateDir) -> Option<Finding> {
     Some(match up::can_start(dir, &up_without_flags()?, true) {
-        Ok(()) => Finding::ok("ports", "the ports of the node are free"),
-        Err(failure) => {
-            of_failure("ports", &failure, "`ss -tulpn` shows who has it; or: orbweave up -d --port PORT")
-        }
+        Ok(()) => Finding::ok("ports", "the node's ports are free"),
+        Err(failure) => finding_from_failure(
+            "ports",
+            &failure,
+            "`ss -tulpn` shows which process uses the port; or: orbweave up -d --port PORT",
+        ),
     })
 }
 
@@ -95,8 +102,8 @@ fn up_without_flags() -> Option<UpArgs> {
     }
 }
 
-/// A line each: how much it matters, what is so, what mends it.
-pub fn text(found: &[Finding], colour: bool) -> String {
+/// Formats one line per finding, with its severity, description and fix.
+pub fn format_findings(found: &[Finding], colour: bool) -> String {
     let line = |finding: &Finding| {
         let level = match finding.level {
             Level::Ok => Paint::Green,
@@ -104,7 +111,7 @@ pub fn text(found: &[Finding], colour: bool) -> String {
             Level::Error => Paint::Red,
         };
         let level = paint(colour, level, &format!("{:<8}", finding.level));
-        let fix = finding.fix.as_deref().map(hints::typed);
+        let fix = finding.fix.as_deref().map(hints::with_dir_flag);
         let fix = fix.map(|fix| format!("  {} {fix}", paint(colour, Paint::Cyan, "fix:")));
         format!("{level} {}{}\n", printable(&finding.what), fix.unwrap_or_default())
     };
@@ -116,36 +123,39 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_finding_is_one_line_that_ends_with_what_mends_it() {
+    fn a_finding_is_one_line_that_ends_with_its_fix() {
         let found = [Finding::error("disk", "the disk is full", "make room"), Finding::ok("clock", "right")];
-        assert_eq!(text(&found, false), "error    the disk is full  fix: make room\nok       right\n");
+        assert_eq!(
+            format_findings(&found, false),
+            "error    the disk is full  fix: make room\nok       right\n"
+        );
     }
 
     #[test]
-    fn a_certificate_that_the_next_start_brings_back_needs_no_other_member() {
+    fn a_certificate_that_the_next_start_restores_needs_no_other_member() {
         let temp = tempfile::tempdir().unwrap();
         let dir = StateDir::locate(Some(temp.path().join("state"))).unwrap();
         let Command::Init(args) = Cli::parse_from(["orbweave", "init", "test"]).command else { panic!() };
         crate::node::init::run(&dir, args).unwrap();
         let member =
             || files::while_down(&dir, Wall(output::now_ms())).into_iter().find(|f| f.code == "member");
-        assert_eq!(member(), None, "its certificate is told instead");
+        assert_eq!(member(), None, "the certificate is reported instead");
         std::fs::remove_file(dir.certificate()).unwrap();
         assert_eq!(member().unwrap().fix.as_deref(), Some("orbweave up -d"));
     }
 
     #[test]
-    fn settings_that_are_empty_or_not_understood_are_errors() {
+    fn empty_or_invalid_settings_are_errors() {
         let temp = tempfile::tempdir().unwrap();
         let dir = StateDir::locate(Some(temp.path().to_owned())).unwrap();
-        assert_eq!(settings(&dir), None);
-        for (text, said) in
+        assert_eq!(check_settings(&dir), None);
+        for (text, expected) in
             [("", "is empty"), ("ports: 9000\n", "did you mean `port`?"), ("port: 9000\n", "")]
         {
             std::fs::write(dir.settings(), text).unwrap();
-            match settings(&dir) {
-                Some(found) => assert!(!said.is_empty() && found.what.contains(said), "{found:?}"),
-                None => assert!(said.is_empty(), "{text}"),
+            match check_settings(&dir) {
+                Some(found) => assert!(!expected.is_empty() && found.what.contains(expected), "{found:?}"),
+                None => assert!(expected.is_empty(), "{text}"),
             }
         }
         assert!(up_without_flags().is_some());

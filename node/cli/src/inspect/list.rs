@@ -2,11 +2,11 @@
 
 use super::paths::{self, NodeWithPath};
 use crate::args::{GetArgs, ListArgs, PsArgs};
-use crate::client::naming::{is_part, no_workload, parts_of, workload};
-use crate::client::workloads::spec_of;
-use crate::output::{self, Format, Paint, cell, hints, named, phase_paint, printable, state_paint, table};
+use crate::client::naming::{application_workloads, find_workload, is_in_application, workload_not_found};
+use crate::client::workloads::fetch_spec;
+use crate::output::{self, Format, Paint, cell, hints, name_or, phase_paint, printable, state_paint, table};
 use crate::store::listing::{self, belongs_to};
-use crate::workload::rollout::what_runs_instead;
+use crate::workload::rollout::describe_rollback;
 use comfy_table::Cell;
 use orbweave_api::backend::StopReasons;
 use orbweave_api::types::{InstanceView, NodeState, NodeView, RouteView, Service, WorkloadView};
@@ -18,29 +18,30 @@ use orbweave_model::WorkloadName;
 use orbweave_model::uses::SharedName;
 use serde::Serialize;
 
-/// Every slot and who holds it: of all workloads, of one, or of those of an application.
+/// Lists the slots and their holders, for all workloads, one workload, or one application.
 pub async fn ps(client: &Client, args: PsArgs) -> Result<(), Failure> {
     let mut instances: Vec<InstanceView> = client.get("/v1/instances?everywhere=true").await?;
     if let Some(name) = &args.name {
-        let names = match workload(client, name).await? {
-            Some(known) => vec![known.workload.name],
-            None => parts_of(client, name).await?,
+        let names = match find_workload(client, name).await? {
+            Some(details) => vec![details.workload.name],
+            None => application_workloads(client, name).await?,
         };
         if names.is_empty() {
-            return Err(no_workload(client, name).await);
+            return Err(workload_not_found(client, name).await);
         }
         instances.retain(|instance| names.contains(&instance.workload));
     }
     instances.sort_by(|a, b| (&a.workload, a.slot, a.node).cmp(&(&b.workload, b.slot, b.node)));
     if args.output.format == Format::Json {
-        return output::say_json(&instances);
+        return output::print_json(&instances);
     }
     if instances.is_empty() {
         output::note(&match &args.name {
-            Some(name) => {
-                hints::typed(&format!("Nothing of {name} runs; `orbweave describe {name}` says how it is"))
-            }
-            None => "Nothing runs in this mesh; deploy something with `orbweave deploy -f FILE`".to_owned(),
+            Some(name) => hints::with_dir_flag(&format!(
+                "No replicas of {name} are running; see `orbweave describe {name}` for its state"
+            )),
+            None => "No replicas are running in this mesh; deploy a workload with `orbweave deploy -f FILE`"
+                .to_owned(),
         });
         return Ok(());
     }
@@ -49,14 +50,14 @@ pub async fn ps(client: &Client, args: PsArgs) -> Result<(), Failure> {
         row.extend(instance_cells(i));
         row
     });
-    output::say(&table(&["WORKLOAD", "SLOT", "PHASE", "NODE", "EPOCH", "SINCE", "NOTE"], rows.collect()))
+    output::print(&table(&["WORKLOAD", "SLOT", "PHASE", "NODE", "EPOCH", "SINCE", "NOTE"], rows.collect()))
 }
 
-/// Slot, phase, node, epoch, age and note.
+/// Returns a replica's table cells: slot, phase, node, epoch, age and note.
 pub fn instance_cells(i: &InstanceView) -> Vec<Cell> {
-    let node = named(&i.node_name, &i.node.map_or_else(|| "-".to_owned(), |id| id.short()));
+    let node = name_or(&i.node_name, &i.node.map_or_else(|| "-".to_owned(), |id| id.short()));
     let (epoch, since) = match i.node {
-        // Its node did not say.
+        // The replica's node did not report the age.
         Some(_) if i.since_ms == 0 => (i.epoch.to_string(), "unknown".to_owned()),
         Some(_) => (i.epoch.to_string(), output::age(i.since_ms)),
         None => ("-".to_owned(), "-".to_owned()),
@@ -73,24 +74,25 @@ pub fn instance_cells(i: &InstanceView) -> Vec<Cell> {
 
 /// A workload with the stored data that it owns or uses.
 #[derive(Serialize)]
-struct Listed<'a> {
+struct WorkloadRow<'a> {
     #[serde(flatten)]
     workload: &'a WorkloadView,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     data: Vec<&'a GroupView>,
-    /// Why a revocation stopped it.
+    /// The reason, if a revocation stopped the workload.
     #[serde(skip_serializing_if = "Option::is_none")]
     stopped: Option<&'a String>,
 }
 
-impl<'a> Listed<'a> {
+impl<'a> WorkloadRow<'a> {
     fn new(workload: &'a WorkloadView, groups: &'a [GroupView], stopped: &'a StopReasons) -> Self {
         let data = groups.iter().filter(|group| belongs_to(group, &workload.name)).collect();
         Self { workload, data, stopped: stopped.get(&workload.name) }
     }
 }
 
-/// The workloads that a revocation stopped. A node of an earlier release reports none.
+/// Fetches the workloads that a revocation stopped, with the reasons. A node of an earlier release reports
+/// none.
 pub async fn stop_reasons(client: &Client) -> Result<StopReasons, Failure> {
     match client.get("/v1/stopped").await {
         Err(ClientError::Refused(error)) if error.status == http::StatusCode::NOT_FOUND => {
@@ -100,38 +102,38 @@ pub async fn stop_reasons(client: &Client) -> Result<StopReasons, Failure> {
     }
 }
 
-/// The workloads: all, one, or those of an application.
+/// Lists all workloads, one workload, or those of one application.
 pub async fn get(client: &Client, args: GetArgs) -> Result<(), Failure> {
     let mut workloads: Vec<WorkloadView> = client.get("/v1/workloads").await?;
     // `store ls` lists the records that own shared stores.
-    workloads.retain(|w| !w.deleted || SharedName::of_owner(&w.name).is_none());
+    workloads.retain(|w| !w.deleted || SharedName::from_owner(&w.name).is_none());
     workloads.sort_by(|a, b| a.name.cmp(&b.name));
-    let is_application = |name: &WorkloadName| workloads.iter().any(|w| is_part(w, name));
+    let is_application = |name: &WorkloadName| workloads.iter().any(|w| is_in_application(w, name));
     let is_one =
         |w: &WorkloadView, name: &WorkloadName| w.name == *name && !(w.deleted && is_application(name));
     let one = args.name.as_ref().filter(|name| workloads.iter().any(|w| is_one(w, name)));
     match (&args.name, one) {
         (_, Some(name)) => workloads.retain(|w| w.name == *name),
-        (Some(application), None) => workloads.retain(|w| is_part(w, application)),
+        (Some(application), None) => workloads.retain(|w| is_in_application(w, application)),
         (None, None) => workloads.retain(|w| args.all || !w.deleted),
     }
-    let mut groups = GroupView::all(client).await?;
+    let mut groups = GroupView::fetch_all(client).await?;
     groups.retain(|group| workloads.iter().any(|w| belongs_to(group, &w.name)));
     let stopped = stop_reasons(client).await?;
-    let listed: Vec<Listed<'_>> =
-        workloads.iter().map(|workload| Listed::new(workload, &groups, &stopped)).collect();
+    let listed: Vec<WorkloadRow<'_>> =
+        workloads.iter().map(|workload| WorkloadRow::new(workload, &groups, &stopped)).collect();
     match (&args.name, listed.first()) {
-        (Some(name), None) => Err(no_workload(client, name).await),
+        (Some(name), None) => Err(workload_not_found(client, name).await),
         (Some(_), Some(workload)) if one.is_some() && args.output.format == Format::Json => {
-            output::say_json(workload)
+            output::print_json(workload)
         }
-        _ if args.output.format == Format::Json => output::say_json(&listed),
+        _ if args.output.format == Format::Json => output::print_json(&listed),
         (None, None) => {
-            output::note("No workload in this mesh; deploy one with `orbweave deploy -f FILE`");
+            output::note("No workloads in this mesh; deploy one with `orbweave deploy -f FILE`");
             Ok(())
         }
         _ => {
-            output::say(&workload_table(&listed))?;
+            output::print(&workload_table(&listed))?;
             for (name, reason) in listed.iter().filter_map(|l| Some((&l.workload.name, l.stopped?))) {
                 output::warn(&format!("{name} is {}", printable(reason)));
             }
@@ -141,22 +143,23 @@ pub async fn get(client: &Client, args: GetArgs) -> Result<(), Failure> {
     }
 }
 
-/// The table has what is wanted, also where that did not come up.
+/// Prints a note for each rolled-back workload, because the table shows the desired generation even if it
+/// failed to start.
 async fn note_rollbacks(client: &Client, workloads: &[WorkloadView]) -> Result<(), Failure> {
     for workload in workloads.iter().filter(|workload| workload.rolled_back_to.is_some()) {
-        let (name, spec) = (&workload.name, spec_of(client, &workload.name).await?);
-        if let Some(runs) = spec.and_then(|spec| what_runs_instead(workload, &spec)) {
-            let why = format!("`orbweave events {name}` says why");
-            output::note(&hints::typed(&format!("{name} runs {runs}; {why}")));
+        let (name, spec) = (&workload.name, fetch_spec(client, &workload.name).await?);
+        if let Some(runs) = spec.and_then(|spec| describe_rollback(workload, &spec)) {
+            let why = format!("see `orbweave events {name}` for the reason");
+            output::note(&hints::with_dir_flag(&format!("{name} runs {runs}; {why}")));
         }
     }
     Ok(())
 }
 
-fn workload_table(listed: &[Listed<'_>]) -> String {
+fn workload_table(listed: &[WorkloadRow<'_>]) -> String {
     let now = output::now_ms();
     let has_data = listed.iter().any(|listed| !listed.data.is_empty());
-    let rows = listed.iter().map(|&Listed { workload: w, ref data, stopped }| {
+    let rows = listed.iter().map(|&WorkloadRow { workload: w, ref data, stopped }| {
         let (running, paint) = match w {
             _ if w.deleted => ("deleted".to_owned(), Paint::Dim),
             _ if stopped.is_some() => ("stopped".to_owned(), Paint::Red),
@@ -185,7 +188,7 @@ fn workload_table(listed: &[Listed<'_>]) -> String {
     table(&header, rows.collect())
 }
 
-/// The generation that is wanted, and the one that runs if that did not come up.
+/// Formats the desired generation, and the running one after a rollback.
 pub fn generation_text(workload: &WorkloadView) -> String {
     match workload.rolled_back_to {
         Some(runs) => format!("{}, rolled back to {runs}", workload.generation),
@@ -193,18 +196,20 @@ pub fn generation_text(workload: &WorkloadView) -> String {
     }
 }
 
-/// A route in one word: `hello.mesh/api`.
+/// Formats a route as host and path, such as `hello.mesh/api`.
 pub fn route_text(route: Option<&RouteView>) -> String {
     let Some(route) = route else { return "-".to_owned() };
     let host = route.host.as_deref().unwrap_or("*");
     format!("{host}{}", route.path.as_deref().unwrap_or("/"))
 }
 
-/// Its state, and whether it takes anything new: people may have taken it out of service, its disk
-/// may be full, or all that it has is taken.
+/// Formats a node's state, and whether it accepts new work. It does not if it is out of service, its disk is
+/// full, or its capacity is used up.
 pub fn state_text(node: &NodeView) -> String {
     let service = match node.service {
-        Service::Open if node.state == NodeState::Alive && node.free.instances == 0 => ", takes nothing new",
+        Service::Open if node.state == NodeState::Alive && node.free.instances == 0 => {
+            ", not accepting new work"
+        }
         Service::Open => "",
         Service::Cordoned => ", cordoned",
         Service::Drained => ", drained",
@@ -212,14 +217,14 @@ pub fn state_text(node: &NodeView) -> String {
     format!("{:?}{service}", node.state)
 }
 
-/// The nodes.
+/// Lists the nodes.
 pub async fn nodes(client: &Client, args: ListArgs) -> Result<(), Failure> {
     let mut nodes: Vec<NodeView> = client.get("/v1/nodes").await?;
     nodes.sort_by(|a, b| (&a.name, a.id).cmp(&(&b.name, b.id)));
     let paths = paths::get(client).await?;
     let with_path = |node| NodeWithPath::new(node, paths.as_ref());
     if args.output.format == Format::Json {
-        return output::say_json(&nodes.iter().map(with_path).collect::<Vec<_>>());
+        return output::print_json(&nodes.iter().map(with_path).collect::<Vec<_>>());
     }
     let rows = nodes.iter().map(|n| {
         let rtt =
@@ -253,10 +258,11 @@ pub async fn nodes(client: &Client, args: ListArgs) -> Result<(), Failure> {
         "LABELS",
         "ADDRESS",
     ];
-    output::say(&table(&header, rows.collect()))?;
+    output::print(&table(&header, rows.collect()))?;
     if nodes.iter().any(|n| n.state == NodeState::Down) {
         output::note(
-            "Some are down as seen from here: `orbweave doctor` says where they are sought, and what helps",
+            "Some nodes are down as seen from this node: `orbweave doctor` shows the addresses that were \
+             tried, and suggests fixes",
         );
     }
     Ok(())

@@ -1,4 +1,4 @@
-//! `messages`: what waits on this node, for whom, and where it goes.
+//! `messages`: lists the messages queued on this node, with their recipients and next hops.
 
 use crate::args::ListArgs;
 use crate::output::{self, Format, Paint, cell, table};
@@ -7,26 +7,26 @@ use orbweave_api::Client;
 use orbweave_api::message::{QueueView, WayView};
 use orbweave_failure::Failure;
 
-/// The messages that wait, a line for each workload that gets them.
+/// Prints the queued messages, one row per receiving workload.
 pub async fn run(client: &Client, args: ListArgs) -> Result<(), Failure> {
     let queues: Vec<QueueView> = client.get("/v1/messages").await?;
     match args.output.format {
-        Format::Json => output::say_json(&queues),
-        Format::Text => output::say(&text(&queues)),
+        Format::Json => output::print_json(&queues),
+        Format::Text => output::print(&format_queues(&queues)),
     }
 }
 
-fn text(queues: &[QueueView]) -> String {
+fn format_queues(queues: &[QueueView]) -> String {
     if queues.is_empty() {
-        return "No message waits on this node\n".to_owned();
+        return "No messages are queued on this node\n".to_owned();
     }
     table(&["FOR", "TOPICS", "MESSAGES", "SIZE", "OLDEST", "GOES"], queues.iter().map(row).collect())
 }
 
 fn row(queue: &QueueView) -> Vec<Cell> {
     let next = queue.next.as_ref().map_or("a station", |node| &node.name);
-    let (goes, paint) = match (queue.way, &queue.workload) {
-        (WayView::Here, _) => ("to a replica here".to_owned(), None),
+    let (next_hop, paint) = match (queue.way, &queue.workload) {
+        (WayView::Here, _) => ("to a local replica".to_owned(), None),
         (WayView::Node, _) => (format!("to {next}"), None),
         (WayView::Contact, _) => {
             let begins = queue
@@ -34,16 +34,16 @@ fn row(queue: &QueueView) -> Vec<Cell> {
                 .map_or("its next contact".to_owned(), |ms| format!("{} UTC", output::moment(ms)));
             (format!("to {next} at {begins}"), None)
         }
-        (WayView::Nowhere, None) => ("nobody subscribes yet".to_owned(), Some(Paint::Yellow)),
-        (WayView::Nowhere, Some(_)) => ("no replica is in reach".to_owned(), Some(Paint::Yellow)),
+        (WayView::Nowhere, None) => ("no subscribers yet".to_owned(), Some(Paint::Yellow)),
+        (WayView::Nowhere, Some(_)) => ("no replica is reachable".to_owned(), Some(Paint::Yellow)),
     };
     vec![
         cell(queue.workload.as_ref().map_or("any subscriber", |name| name.as_str()), None),
-        cell(if queue.topics.is_empty() { "answers".to_owned() } else { queue.topics.join(", ") }, None),
+        cell(if queue.topics.is_empty() { "replies".to_owned() } else { queue.topics.join(", ") }, None),
         cell(queue.messages.to_string(), None),
         cell(output::bytes(queue.bytes), None),
         cell(output::age(queue.oldest_ms), None),
-        cell(goes, paint),
+        cell(next_hop, paint),
     ]
 }
 
@@ -54,7 +54,7 @@ mod tests {
     use orbweave_model::NodeId;
 
     #[test]
-    fn each_queue_says_where_it_goes_or_why_it_waits() {
+    fn each_queue_shows_its_next_hop_or_why_it_waits() {
         let queue = |workload: Option<&str>, way, next: Option<&str>, contact_ms| QueueView {
             workload: workload.map(|name| name.parse().unwrap()),
             messages: 2,
@@ -73,19 +73,19 @@ mod tests {
             queue(None, WayView::Nowhere, None, None),
             queue(None, WayView::Contact, None, None),
         ];
-        let said = text(&queues);
-        let goes = [
-            "to a replica here",
+        let table = format_queues(&queues);
+        let next_hop = [
+            "to a local replica",
             "to edge",
             "to sat at 1970-01-01",
-            "no replica is in reach",
-            "nobody subscribes yet",
+            "no replica is reachable",
+            "no subscribers yet",
             "to a station at its next contact",
         ];
-        for (line, goes) in said.lines().skip(1).zip(goes) {
-            assert!(line.contains(goes), "{line}");
+        for (line, next_hop) in table.lines().skip(1).zip(next_hop) {
+            assert!(line.contains(next_hop), "{line}");
         }
-        assert_eq!(said.lines().count(), 7);
-        assert_eq!(text(&[]), "No message waits on this node\n");
+        assert_eq!(table.lines().count(), 7);
+        assert_eq!(format_queues(&[]), "No messages are queued on this node\n");
     }
 }

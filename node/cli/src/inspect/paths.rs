@@ -9,7 +9,7 @@ use orbweave_failure::Failure;
 use serde::Serialize;
 use std::fmt::Write;
 
-/// Links that `status` lists; `nodes` has all.
+/// Maximum number of links that `status` lists. `nodes` lists all.
 const LINKS_SHOWN: usize = 20;
 
 /// A node with the path to it, for `-o json`.
@@ -24,11 +24,11 @@ pub struct NodeWithPath<'a> {
 impl<'a> NodeWithPath<'a> {
     /// Looks the node up in `paths`.
     pub fn new(node: &'a NodeView, paths: Option<&'a Paths>) -> Self {
-        Self { node, path: paths.and_then(|paths| paths.to(node.id)) }
+        Self { node, path: paths.and_then(|paths| paths.path_to(node.id)) }
     }
 }
 
-/// None if the node runs a version that does not report paths.
+/// Fetches the paths of the node's links. Returns `None` if the node's version does not report them.
 pub async fn get(client: &Client) -> Result<Option<Paths>, Failure> {
     match client.get("/v1/paths").await {
         Ok(paths) => Ok(Some(paths)),
@@ -37,13 +37,13 @@ pub async fn get(client: &Client) -> Result<Option<Paths>, Failure> {
     }
 }
 
-/// The cell in the PATH column.
+/// Returns the cell for the PATH column.
 pub fn cell(path: Option<&PathView>) -> comfy_table::Cell {
     let paint = path.filter(|path| path.kind == PathKind::None).map(|_| Paint::Yellow);
     output::cell(path.map_or_else(|| "-".to_owned(), |path| printable(&path.summary())), paint)
 }
 
-/// The lines of `status`.
+/// Formats the network section of `status`.
 pub fn status_lines(Paths { network, peers, .. }: &Paths) -> String {
     let mut text = String::new();
     let mut line = |label: &str, value: &str| {

@@ -1,5 +1,5 @@
-//! What an operator said of a workload beyond its resources: who answers its imports, where it shall run, and
-//! when it counts as running. The node describes what comes of it; here is what was asked for.
+//! Formats the links, placement policy and health check that a workload's specification requests. The
+//! resulting state is reported by the node, not here.
 
 use orbweave_core::workload::{Link, WorkloadSpec};
 use orbweave_input::manifest::quantity::Span;
@@ -7,9 +7,9 @@ use orbweave_scheduler::policy::{Near, Policy, Preference, Spread, Target};
 use serde::Serialize;
 use std::time::Duration;
 
-/// The same for programs.
+/// The links, placement policy and health check of a workload, for JSON output.
 #[derive(Serialize)]
-pub struct Wishes<'a> {
+pub struct SpecSummary<'a> {
     links: Vec<LinkView<'a>>,
     placement: &'a Policy,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -22,9 +22,9 @@ struct LinkView<'a> {
     workload: &'a str,
 }
 
-impl<'a> Wishes<'a> {
-    /// Those of a specification.
-    pub fn of(spec: &'a WorkloadSpec) -> Self {
+impl<'a> SpecSummary<'a> {
+    /// Extracts the summary from a specification.
+    pub fn from_spec(spec: &'a WorkloadSpec) -> Self {
         let link = |link: &'a Link| LinkView { import: &link.import, workload: link.workload.as_str() };
         Self {
             links: spec.links.iter().flatten().map(link).collect(),
@@ -34,11 +34,11 @@ impl<'a> Wishes<'a> {
     }
 }
 
-/// A name and a text for each.
-pub fn in_words(spec: &WorkloadSpec) -> Vec<(&'static str, String)> {
+/// Returns a label and a description for each link, placement rule, health check and rollout setting.
+pub fn format_rows(spec: &WorkloadSpec) -> Vec<(&'static str, String)> {
     let Policy { prefers, spread, apart_from, near, .. } = spec.policy();
     let span = |ms: u64| Span(Duration::from_millis(ms)).to_string();
-    let link = |link: &Link| ("Link", format!("{} is answered by {}", link.import, link.workload));
+    let link = |link: &Link| ("Link", format!("{} is provided by {}", link.import, link.workload));
     let prefers =
         prefers.iter().map(|Preference { wants, weight }| ("Prefers", format!("{wants}, weight {weight}")));
     let bound = |what: &str, bound: Option<u32>| bound.map(|n| format!(", {what} {n}")).unwrap_or_default();
@@ -54,7 +54,7 @@ pub fn in_words(spec: &WorkloadSpec) -> Vec<(&'static str, String)> {
         let within = within_ms.map(|ms| format!(", within {}", span(ms.into()))).unwrap_or_default();
         ("Near", format!("{to}{within}"))
     });
-    let health = spec.health.iter().map(|path| ("Health", format!("{path} must answer")));
+    let health = spec.health.iter().map(|path| ("Health", format!("{path} must respond")));
     let update = spec.rollout.iter().map(|rollout| {
         let (count, settle) = (rollout.max_unavailable, span(rollout.settle_ms));
         ("Update", format!("{count} at a time, each of which must run for {settle}"))
@@ -69,7 +69,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn all_that_was_asked_for_is_told() {
+    fn every_requested_setting_is_listed() {
         let policy = Policy {
             prefers: vec![Preference { wants: "site=hamburg".parse().unwrap(), weight: 50 }],
             spread: vec![Spread { over: "site".into(), at_most: Some(1), max_skew: None }],
@@ -84,18 +84,18 @@ mod tests {
             health: Some("/health".into()),
             ..WorkloadSpec::deletion(1)
         };
-        let told: Vec<_> =
-            in_words(&spec).into_iter().map(|(name, text)| format!("{name}: {text}")).collect();
+        let rows: Vec<_> =
+            format_rows(&spec).into_iter().map(|(name, text)| format!("{name}: {text}")).collect();
         let expected = [
-            "Link: shop:prices/lookup is answered by prices",
+            "Link: shop:prices/lookup is provided by prices",
             "Prefers: site=hamburg, weight 50",
             "Spread: over site, at most 1",
             "Apart from: db",
             "Near: feed, within 20ms",
-            "Health: /health must answer",
+            "Health: /health must respond",
         ];
-        assert_eq!(told, expected);
-        let json = serde_json::to_value(Wishes::of(&spec)).unwrap();
+        assert_eq!(rows, expected);
+        let json = serde_json::to_value(SpecSummary::from_spec(&spec)).unwrap();
         assert_eq!(json["links"][0]["workload"], "prices");
         assert_eq!(json["placement"]["apartFrom"][0], "db");
     }

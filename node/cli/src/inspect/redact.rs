@@ -1,27 +1,27 @@
-//! Takes secrets out of texts that somebody else will read.
+//! Redacts secrets from text that will be shared with others.
 
 use orbweave_api::Client;
 use orbweave_api::types::{Describe, WorkloadView};
 use orbweave_dir::{KeyFile, StateDir};
 
-/// Stands where a secret stood.
+/// The placeholder for a redacted secret.
 const HIDDEN: &str = "[hidden]";
-/// A shorter value of an environment, such as `1`, is found everywhere and tells nothing.
+/// Minimum length of a value to redact. A shorter one, such as `1`, matches everywhere and reveals nothing.
 const VALUE_BYTES_MIN: usize = 4;
-/// A ticket has some hundred characters behind its `ow1`.
+/// Minimum length after `ow1` for a word to count as a ticket. Real tickets have a few hundred characters.
 const TICKET_BYTES_MIN: usize = 40;
-/// What stands behind one of these is secret.
-const NAMES: [&str; 8] =
+/// Keywords whose following value is a secret.
+const SECRET_KEYWORDS: [&str; 8] =
     ["authorization", "bearer", "password", "passwd", "secret", "token", "credential", "api_key"];
 
-/// The secrets that are known; what looks like one is hidden too.
+/// Redacts a list of known secrets, and any text that looks like a secret.
 #[derive(Debug, Default)]
-pub struct Secrets(Vec<String>);
+pub struct Redactor(Vec<String>);
 
-impl Secrets {
-    /// Those of the state directory, and what workloads have in their environment. A value that is a
-    /// word of `public`, such as a name or a port, is no secret.
-    pub async fn known(client: &Client, dir: &StateDir, public: &str) -> Self {
+impl Redactor {
+    /// Collects the secrets in the state directory and the values of workloads' environment variables. A
+    /// value that occurs as a word in `public`, such as a name or a port, is not treated as a secret.
+    pub async fn load(client: &Client, dir: &StateDir, public: &str) -> Self {
         let mut secrets = Self::default();
         let keys = [KeyFile::Node, KeyFile::Root, KeyFile::Admission, KeyFile::Publisher, KeyFile::Operator];
         for file in keys.map(|key| dir.key(key)).into_iter().chain([dir.token()]) {
@@ -40,29 +40,29 @@ impl Secrets {
         secrets
     }
 
-    /// Each line, since a log may have them apart, and as JSON writes it.
+    /// Adds each line of a secret separately, because a log may split them, both verbatim and JSON-escaped.
     fn add(&mut self, secret: &str) {
         for line in secret.lines().map(str::trim).filter(|line| line.len() >= VALUE_BYTES_MIN) {
             let json = serde_json::to_string(line).unwrap_or_default();
             self.0.extend([line.to_owned(), json.trim_matches('"').to_owned()]);
         }
-        // A secret that holds another one goes first.
+        // Longest first, so that a secret that contains another is redacted whole.
         self.0.sort_by_key(|secret| std::cmp::Reverse(secret.len()));
         self.0.dedup();
     }
 
-    /// The text without them.
-    pub fn hide(&self, text: &str) -> String {
+    /// Returns `text` with all secrets redacted.
+    pub fn redact(&self, text: &str) -> String {
         let known = self.0.iter().fold(text.to_owned(), |text, secret| text.replace(secret, HIDDEN));
         let mut in_key = false;
         let mut hidden = String::with_capacity(known.len());
         for line in known.lines() {
-            let begins = line.contains("-----BEGIN") && line.contains("PRIVATE KEY");
-            in_key |= begins;
+            let starts_key = line.contains("-----BEGIN") && line.contains("PRIVATE KEY");
+            in_key |= starts_key;
             if !in_key {
-                hidden.push_str(&without_tickets(&without_named(line)));
+                hidden.push_str(&redact_tickets_and_urls(&redact_keyword_values(line)));
                 hidden.push('\n');
-            } else if begins {
+            } else if starts_key {
                 hidden.push_str(HIDDEN);
                 hidden.push('\n');
             }
@@ -72,20 +72,20 @@ impl Secrets {
     }
 }
 
-/// Whether a text says a word: not just letters within another one.
+/// Returns whether `text` contains `word` as a whole word, and not only inside another one.
 fn has_word(text: &str, word: &str) -> bool {
-    let is_apart = |next: Option<char>| next.is_none_or(|next| !next.is_alphanumeric());
+    let is_boundary = |next: Option<char>| next.is_none_or(|next| !next.is_alphanumeric());
     text.match_indices(word).any(|(at, _)| {
-        is_apart(text[..at].chars().next_back()) && is_apart(text[at + word.len()..].chars().next())
+        is_boundary(text[..at].chars().next_back()) && is_boundary(text[at + word.len()..].chars().next())
     })
 }
 
-/// Without what stands behind a name that says so: `password=…`, `"token": "…"`, `Bearer …`.
-fn without_named(line: &str) -> String {
+/// Redacts the values that follow a secret keyword: `password=…`, `"token": "…"`, `Bearer …`.
+fn redact_keyword_values(line: &str) -> String {
     let lower = line.to_ascii_lowercase();
     let (mut out, mut at) = (String::new(), 0);
     let next = |from: usize| {
-        let found = NAMES.iter().filter_map(|name| Some((from + lower[from..].find(name)?, *name)));
+        let found = SECRET_KEYWORDS.iter().filter_map(|name| Some((from + lower[from..].find(name)?, *name)));
         found.min()
     };
     while let Some((begin, name)) = next(at) {
@@ -100,7 +100,7 @@ fn without_named(line: &str) -> String {
             continue;
         }
         let length = match between.chars().next_back() {
-            // What comes behind has a form of its own: `Basic …`.
+            // The value has several words, as in `Basic …`, so redact the rest of the line.
             _ if name == "authorization" => None,
             Some(quote @ ('"' | '\'')) => value.find(quote),
             _ => value.find(|c: char| c.is_whitespace() || c == '"'),
@@ -111,8 +111,8 @@ fn without_named(line: &str) -> String {
     out + &line[at..]
 }
 
-/// Without join tickets, and without names and passwords in addresses (`https://me:word@host`).
-fn without_tickets(line: &str) -> String {
+/// Redacts join tickets, and user names and passwords in URLs (`https://me:word@host`).
+fn redact_tickets_and_urls(line: &str) -> String {
     let word = |word: &str| {
         let ticket = word.find("ow1").filter(|at| {
             let letters = word[at + 3..].bytes().take_while(u8::is_ascii_alphanumeric);
@@ -135,20 +135,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_word_that_is_said_anyway_is_told_from_a_part_of_one() {
+    fn has_word_matches_only_whole_words() {
         let public = r#"{"name": "hello", "address": "127.0.0.1:8080", "up": true}"#;
         assert!(["hello", "8080", "true", "127.0.0.1"].iter().all(|word| has_word(public, word)));
         assert!(["hell", "808", "hunter2"].iter().all(|word| !has_word(public, word)));
     }
 
     #[test]
-    fn what_is_known_or_looks_like_a_secret_is_hidden_and_the_rest_stays() {
-        let mut secrets = Secrets::default();
+    fn only_known_and_likely_secrets_are_redacted() {
+        let mut secrets = Redactor::default();
         secrets.add("hunter\"2\n");
         secrets.add("one line\nanother line");
         secrets.add("1");
-        let hidden = |text: &str| secrets.hide(text).trim_end().to_owned();
-        for (text, left) in [
+        let hidden = |text: &str| secrets.redact(text).trim_end().to_owned();
+        for (text, expected) in [
             ("it said hunter\"2, 1 time", "it said [hidden], 1 time"),
             (r#"{"cause":"hunter\"2"}"#, r#"{"cause":"[hidden]"}"#),
             ("x another line y", "x [hidden] y"),
@@ -160,7 +160,7 @@ mod tests {
             ("GET https://me:word@host/x y", "GET https://[hidden]@host/x y"),
             ("GET https://host/x@y", "GET https://host/x@y"),
         ] {
-            assert_eq!(hidden(text), left);
+            assert_eq!(hidden(text), expected);
         }
         let ticket = format!("join ow1{} now", "ab2".repeat(40));
         assert_eq!(hidden(&ticket), "join [hidden] now");

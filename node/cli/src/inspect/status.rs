@@ -1,6 +1,6 @@
 //! `status` and `down`.
 
-use super::describe::resources;
+use super::describe::format_resources;
 use super::paths;
 use crate::args::ListArgs;
 use crate::output::{self, Format, Paint, printable};
@@ -19,16 +19,16 @@ use serde::Serialize;
 use std::time::Duration;
 
 /// How long a node may take to stop.
-const STOP_MAX: Duration = Duration::from_secs(30);
+const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How the node is.
+/// Prints the node's status.
 pub async fn run(client: &Client, args: ListArgs) -> Result<(), Failure> {
     let status: Status = client.get("/v1/status").await?;
     let network = paths::get(client).await?;
-    let stores = GroupView::all(client).await?;
+    let stores = GroupView::fetch_all(client).await?;
     match args.output.format {
-        Format::Json => output::say_json(&StatusWithNetwork { status, network, stores }),
-        Format::Text => output::say(&told(&status, network.as_ref(), &stores)),
+        Format::Json => output::print_json(&StatusWithNetwork { status, network, stores }),
+        Format::Text => output::print(&format_status(&status, network.as_ref(), &stores)),
     }
 }
 
@@ -42,7 +42,7 @@ struct StatusWithNetwork {
     stores: Vec<GroupView>,
 }
 
-fn told(s: &Status, network: Option<&Paths>, stores: &[GroupView]) -> String {
+fn format_status(s: &Status, network: Option<&Paths>, stores: &[GroupView]) -> String {
     let mut text = crate::node::up::told(s);
     if let Some(Finding { level, what, .. }) = doctor::worst(&s.findings) {
         let more = match s.findings.len() - 1 {
@@ -51,7 +51,7 @@ fn told(s: &Status, network: Option<&Paths>, stores: &[GroupView]) -> String {
         };
         let paint = if *level == Level::Error { Paint::Red } else { Paint::Yellow };
         let level = output::paint(output::colour_on_stdout(), paint, &format!("{level:<14}"));
-        text.push_str(&format!("  {level}{}{more}; `orbweave doctor` says what mends it\n", printable(what)));
+        text.push_str(&format!("  {level}{}{more}; see `orbweave doctor` for the fix\n", printable(what)));
     }
     text.push_str(&format!(
         "  members       {} alive, {} suspected, {} down; linked to {} of them\n  \
@@ -68,29 +68,27 @@ fn told(s: &Status, network: Option<&Paths>, stores: &[GroupView]) -> String {
         output::bytes(s.memory_bytes),
     ));
     text.push_str(&listing::status_lines(stores));
-    if let Some(told) = &s.settings {
-        let labels = if told.labels.is_empty() { "none".to_owned() } else { told.labels.to_string() };
+    if let Some(settings) = &s.settings {
+        let labels = if settings.labels.is_empty() { "none".to_owned() } else { settings.labels.to_string() };
         let on = |on: bool| if on { "on" } else { "off" };
         text.push_str(&format!(
-            "  zone          {}\n  \
-               labels        {labels}\n  \
-               offers        {}, {} replicas\n  \
-               discovery     mDNS {}, gossip {}, {} peers to ask first\n",
-            told.zone,
-            resources(&told.capacity),
-            told.capacity.instances,
-            on(told.mdns),
-            on(told.gossip),
-            told.peers.len(),
+            "  zone          {}\n  labels        {labels}\n  capacity      {}, {} replicas\n  discovery     \
+             mDNS {}, gossip {}, {} initial peers\n",
+            settings.zone,
+            format_resources(&settings.capacity),
+            settings.capacity.instances,
+            on(settings.mdns),
+            on(settings.gossip),
+            settings.peers.len(),
         ));
-        if let Some(links) = &told.links {
-            text.push_str(&format!("  links         emulated, as {} says\n", links.display()));
+        if let Some(links) = &settings.links {
+            text.push_str(&format!("  links         emulated, as configured in {}\n", links.display()));
         }
-        if let Some(certificate) = &told.tls_cert {
+        if let Some(certificate) = &settings.tls_cert {
             text.push_str(&format!("  certificate   {}\n", certificate.display()));
         }
-        if !told.trusted_proxies.is_empty() {
-            text.push_str(&format!("  proxies       {} are trusted\n", told.trusted_proxies.join(", ")));
+        if !settings.trusted_proxies.is_empty() {
+            text.push_str(&format!("  proxies       {} are trusted\n", settings.trusted_proxies.join(", ")));
         }
     }
     text.extend(network.map(paths::status_lines));
@@ -101,7 +99,7 @@ fn told(s: &Status, network: Option<&Paths>, stores: &[GroupView]) -> String {
         ));
     }
     if !s.counters.is_empty() {
-        text.push_str("\n  Counted since the node started, and the records that it keeps:\n");
+        text.push_str("\n  Counters since the node started, and its stored records:\n");
     }
     let width = s.counters.keys().map(String::len).max().unwrap_or(0);
     for (name, count) in &s.counters {
@@ -110,9 +108,9 @@ fn told(s: &Status, network: Option<&Paths>, stores: &[GroupView]) -> String {
     text
 }
 
-/// Stops the node and returns once its process has ended.
+/// Stops the node and returns once its process has exited.
 pub async fn down(client: &Client, dir: &StateDir) -> Result<(), Failure> {
-    // A node of the first release has no messages, and one that is gone is told of below.
+    // Ignore errors: a node of the first release has no messages, and a stopped node is reported below.
     let queues: Vec<QueueView> = client.get("/v1/messages").await.unwrap_or_default();
     match client.post_bytes("/v1/shutdown", Bytes::new()).await {
         Ok(_) => {}
@@ -124,21 +122,24 @@ pub async fn down(client: &Client, dir: &StateDir) -> Result<(), Failure> {
     }
     let pid = dir.running_pid();
     let waiting = dir.clone();
-    // The operating system gives the lock back when the process ends, however it ends.
+    // The operating system releases the lock when the process exits, for whatever reason.
     let ended = tokio::task::spawn_blocking(move || waiting.wait_unlocked());
-    match tokio::time::timeout(STOP_MAX, ended).await {
+    match tokio::time::timeout(STOP_TIMEOUT, ended).await {
         Ok(Ok(unlocked)) => unlocked?,
         Ok(Err(e)) => return Err(Failure::new(e)),
         Err(_) => {
             let process = pid.map_or_else(|| "its process".to_owned(), |pid| format!("process {pid}"));
-            return Err(Failure::new(format!("the node has not stopped within {} s", STOP_MAX.as_secs()))
-                .fix(format!("see node.log; end {process} yourself if need be")));
+            return Err(Failure::new(format!(
+                "the node has not stopped within {} s",
+                STOP_TIMEOUT.as_secs()
+            ))
+            .fix(format!("see node.log; kill {process} manually if necessary")));
         }
     }
-    output::say("The node is down\n")?;
+    output::print("The node is down\n")?;
     let waiting: u64 = queues.iter().map(|queue| queue.messages).sum();
     if waiting > 0 {
-        output::note(&format!("{waiting} messages wait on its disk until it is up again"));
+        output::note(&format!("{waiting} messages remain queued on its disk until it starts again"));
     }
     Ok(())
 }

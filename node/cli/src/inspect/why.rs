@@ -1,18 +1,18 @@
-//! `why`: why a replica is where it is, or nowhere.
+//! The `why` command: explains why a replica is on its node, or why it is not placed.
 
 use crate::args::WhyArgs;
-use crate::client::naming::{no_workload, workload};
-use crate::logs::follow::{Names, event_line, names, troubles};
-use crate::output::{self, Format, Paint, cell, named, table};
+use crate::client::naming::{find_workload, workload_not_found};
+use crate::logs::follow::{NodeNames, fetch_failure_events, fetch_node_names, format_event};
+use crate::output::{self, Format, Paint, cell, name_or, table};
 use orbweave_api::Client;
 use orbweave_api::types::{InstanceView, NodeRef, Phase, PlaceView, Why};
 use orbweave_failure::Failure;
 
-/// Asks about the slot, or about the first one that does not run.
+/// Explains the placement of the given slot, or of the first slot that is not running.
 pub async fn run(client: &Client, args: WhyArgs) -> Result<(), Failure> {
     let name = &args.what.workload;
-    let Some(known) = workload(client, name).await?.map(|known| known.workload) else {
-        return Err(no_workload(client, name).await);
+    let Some(known) = find_workload(client, name).await?.map(|known| known.workload) else {
+        return Err(workload_not_found(client, name).await);
     };
     let slot = match args.what.slot {
         Some(slot) => slot,
@@ -20,7 +20,7 @@ pub async fn run(client: &Client, args: WhyArgs) -> Result<(), Failure> {
             let mut instances: Vec<InstanceView> = client.get("/v1/instances").await?;
             instances.retain(|i| i.workload == *name);
             instances.retain(|i| !matches!(i.phase, Phase::Draining | Phase::Elsewhere));
-            first_idle(&instances)
+            first_slot_not_running(&instances)
         }
     };
     let mut why: Why = client.get(&format!("/v1/workloads/{name}/why?slot={slot}")).await?;
@@ -29,39 +29,39 @@ pub async fn run(client: &Client, args: WhyArgs) -> Result<(), Failure> {
         return Err(Failure::new(why.answer));
     }
     if !why.claims.iter().any(|claim| claim.phase == Phase::Running) {
-        let mut troubles = troubles(client, name).await?;
+        let mut troubles = fetch_failure_events(client, name).await?;
         troubles.retain(|event| event.slot.is_none_or(|of| of == slot));
         why.last_failure = troubles.pop();
     }
     match args.output.format {
-        Format::Json => output::say_json(&why),
-        Format::Text => output::say(&text(&why, &names(client).await?)),
+        Format::Json => output::print_json(&why),
+        Format::Text => output::print(&format_explanation(&why, &fetch_node_names(client).await?)),
     }
 }
 
-/// The first slot that nobody runs, or else the first.
-fn first_idle(instances: &[InstanceView]) -> u32 {
+/// Returns the lowest slot that has no running replica, or 0 if all are running.
+fn first_slot_not_running(instances: &[InstanceView]) -> u32 {
     let runs = |slot| instances.iter().any(|i| i.slot == slot && i.phase == Phase::Running);
     instances.iter().map(|i| i.slot).filter(|slot| !runs(*slot)).min().unwrap_or(0)
 }
 
-fn text(why: &Why, names: &Names) -> String {
+fn format_explanation(why: &Why, names: &NodeNames) -> String {
     let mut text = format!("{}\n", why.answer);
     if let Some(event) = &why.last_failure {
-        let event = event_line(event, names, output::colour_on_stdout());
-        text.push_str(&format!("What last went wrong: {event}\n"));
+        let event = format_event(event, names, output::colour_on_stdout());
+        text.push_str(&format!("Last failure: {event}\n"));
     }
     if why.keeper.is_none() {
         let placers: Vec<&str> = why.placers.iter().map(|node| &*node.name).collect();
-        let acts = why.acts_in_ms.map(|ms| format!("; the node that answers, in {}", output::age(ms)));
+        let acts = why.acts_in_ms.map(|ms| format!("; the queried node acts in {}", output::age(ms)));
         let acts = acts.unwrap_or_default();
         if !placers.is_empty() {
-            text.push_str(&format!("Placed by {}, the first that can{acts}\n", placers.join(", ")));
+            text.push_str(&format!("Placed by the first available of {}{acts}\n", placers.join(", ")));
         }
     }
     if !why.places.is_empty() {
         if why.keeper.is_some() {
-            text.push_str("Scores count when it is placed anew or handed over\n");
+            text.push_str("Scores apply only when the slot is placed again or handed over\n");
         }
         let rows = why.places.iter().map(|place| row(place, why.keeper.as_ref())).collect();
         text.push('\n');
@@ -70,19 +70,19 @@ fn text(why: &Why, names: &Names) -> String {
     text
 }
 
-fn row(place: &PlaceView, keeper: Option<&NodeRef>) -> Vec<comfy_table::Cell> {
-    let keeps = keeper.is_some_and(|keeper| keeper.id == place.node.id);
+fn row(place: &PlaceView, holder: Option<&NodeRef>) -> Vec<comfy_table::Cell> {
+    let is_holder = holder.is_some_and(|holder| holder.id == place.node.id);
     let (fits, paint) = match place.fits {
         true => ("yes", Paint::Green),
         false => ("no", Paint::Yellow),
     };
     let shares: Vec<String> = place.shares.iter().map(|(term, value)| format!("{term} {value:+}")).collect();
-    let why = match (keeps || place.fits, shares.is_empty()) {
+    let why = match (is_holder || place.fits, shares.is_empty()) {
         (true, false) => format!("{} ({})", place.text, shares.join(", ")),
         _ => place.text.clone(),
     };
     vec![
-        cell(named(&place.node.name, &place.node.id.short()), keeps.then_some(Paint::Green)),
+        cell(name_or(&place.node.name, &place.node.id.short()), is_holder.then_some(Paint::Green)),
         cell(fits, Some(paint)),
         cell(place.score.map_or("-".to_owned(), |score| score.to_string()), None),
         cell(place.held.to_string(), None),
@@ -112,10 +112,14 @@ mod tests {
     }
 
     #[test]
-    fn without_a_slot_the_first_that_does_not_run_is_meant() {
+    fn default_slot_is_the_first_that_is_not_running() {
         let running = instance(0, Phase::Running);
-        assert_eq!(first_idle(&[running.clone(), instance(1, Phase::Starting)]), 1);
-        assert_eq!(first_idle(&[instance(0, Phase::Starting), running.clone()]), 0, "one of two runs it");
-        assert_eq!(first_idle(&[]), 0);
+        assert_eq!(first_slot_not_running(&[running.clone(), instance(1, Phase::Starting)]), 1);
+        assert_eq!(
+            first_slot_not_running(&[instance(0, Phase::Starting), running.clone()]),
+            0,
+            "one of its two replicas is running"
+        );
+        assert_eq!(first_slot_not_running(&[]), 0);
     }
 }

@@ -1,4 +1,4 @@
-//! `zones`: the zones of the mesh.
+//! The `zones` command: lists the zones of the mesh.
 
 use crate::args::ListArgs;
 use crate::output::{self, Format, cell, table, zone_paint};
@@ -7,16 +7,16 @@ use orbweave_api::Client;
 use orbweave_api::types::ZoneView;
 use orbweave_failure::Failure;
 
-/// The zones, the own one first.
+/// Prints the zones, starting with the local one.
 pub async fn run(client: &Client, args: ListArgs) -> Result<(), Failure> {
     let zones: Vec<ZoneView> = client.get("/v1/zones").await?;
     match args.output.format {
-        Format::Json => output::say_json(&zones),
-        Format::Text => output::say(&text(&zones)),
+        Format::Json => output::print_json(&zones),
+        Format::Text => output::print(&format_table(&zones)),
     }
 }
 
-fn text(zones: &[ZoneView]) -> String {
+fn format_table(zones: &[ZoneView]) -> String {
     let header = ["NAME", "STATE", "MEMBERS", "GATEWAYS", "RUNNING", "LEADER"];
     table(&header, zones.iter().map(row).collect())
 }
@@ -49,7 +49,7 @@ mod tests {
     }
 
     #[test]
-    fn the_own_zone_is_marked_and_a_split_one_has_several_leaders() {
+    fn local_zone_is_marked_and_a_split_zone_has_several_leaders() {
         let zones = [
             zone("north", ZoneState::Alive, &["a"]),
             zone("south", ZoneState::Split, &["b", "c"]),
@@ -61,6 +61,6 @@ mod tests {
             "south        Split  5        2         2/3      b, c",
             "west         Lost   5        0         2/3      -",
         ];
-        assert_eq!(text(&zones), lines.join("\n") + "\n");
+        assert_eq!(format_table(&zones), lines.join("\n") + "\n");
     }
 }

@@ -1,6 +1,6 @@
-//! The standard input of tasks: read from files or lines, and handed in as packs.
+//! Reads the standard input of tasks from files or lines, and uploads it as one pack per batch.
 
-use crate::client::hand_in;
+use crate::client::upload_blob;
 use crate::output;
 use orbweave_api::Client;
 use orbweave_core::job::pack::Inputs;
@@ -12,58 +12,59 @@ use std::fs;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
-/// Lots for each node, so that none waits long for the last ones.
-const LOTS_PER_NODE: usize = 16;
+/// Target number of batches per node, so that no node idles for long while the last batches finish.
+const BATCHES_PER_NODE: usize = 16;
 
-/// The inputs of one lot have about so many bytes at most, where there is a choice.
+/// Preferred maximum size of the inputs of one batch.
 const PACK_BYTES: u64 = 32 << 20;
 
-/// Where the input of tasks comes from.
-pub enum Source {
-    /// Each has a file.
+/// The source of the tasks' input.
+pub enum InputSource {
+    /// One task per file.
     Files(Vec<PathBuf>),
-    /// Each has a line.
+    /// One task per line.
     Lines(Vec<Vec<u8>>),
-    /// So many have none.
-    Nothing(u32),
+    /// This many tasks without input.
+    NoInput(u32),
 }
 
-/// Inputs that were handed in.
-pub struct Packs {
-    /// Tasks of one lot.
-    pub lot: u32,
-    /// The input of each lot.
+/// The uploaded inputs of a job.
+pub struct UploadedInputs {
+    /// Number of tasks per batch.
+    pub batch_size: u32,
+    /// The input pack of each batch.
     pub inputs: Vec<Pack>,
 }
 
-/// Looks at what was said on the command line.
-pub fn read(files: &[PathBuf], lines: Option<&Path>, tasks: u32) -> Result<Source, Failure> {
+/// Determines the input source from `--input`, `--lines` and `--tasks`.
+pub fn read(files: &[PathBuf], lines: Option<&Path>, tasks: u32) -> Result<InputSource, Failure> {
     if files.iter().filter(|path| is_standard_input(path)).count() > 1 {
         return Err(Failure::new("--input names - more than once, and standard input can be read only once")
-            .fix("leave one, or save it in a file and name that"));
+            .fix("specify it once, or save the input to a file and name that file"));
     }
     if !files.is_empty() {
-        let files = files.iter().map(|path| files_of(path)).collect::<Result<Vec<_>, _>>()?.concat();
-        return Ok(Source::Files(files));
+        let files = files.iter().map(|path| expand_input_path(path)).collect::<Result<Vec<_>, _>>()?.concat();
+        return Ok(InputSource::Files(files));
     }
-    let Some(path) = lines else { return Ok(Source::Nothing(tasks)) };
+    let Some(path) = lines else { return Ok(InputSource::NoInput(tasks)) };
     let text = if path == Path::new("-") {
         let mut text = Vec::new();
         std::io::stdin().lock().read_to_end(&mut text).map(|_| text)
     } else {
         fs::read(path)
     };
-    let text = text.map_err(|e| unreadable(path, &e))?;
-    let text = unmarked(text).map_err(|e| ManifestError { file: Some(path.to_owned()), ..e })?;
+    let text = text.map_err(|e| read_error(path, &e))?;
+    let text = decode_bom(text).map_err(|e| ManifestError { file: Some(path.to_owned()), ..e })?;
     let lines: Vec<Vec<u8>> = text.split_inclusive(|byte| *byte == b'\n').map(<[u8]>::to_vec).collect();
     if lines.is_empty() {
-        return Err(Failure::new(format!("{} has no line, and each would be a task", path.display())));
+        return Err(Failure::new(format!("{} has no lines, so there are no tasks", path.display())));
     }
-    Ok(Source::Lines(lines))
+    Ok(InputSource::Lines(lines))
 }
 
-/// A text with a byte-order mark as UTF-8 without one. Other bytes stay: a task may take any.
-fn unmarked(bytes: Vec<u8>) -> Result<Vec<u8>, ManifestError> {
+/// Converts text that starts with a byte-order mark to UTF-8 without the mark. Other input is unchanged,
+/// because a task may accept arbitrary bytes.
+fn decode_bom(bytes: Vec<u8>) -> Result<Vec<u8>, ManifestError> {
     match bytes.as_slice() {
         [0xef, 0xbb, 0xbf, rest @ ..] => Ok(rest.to_vec()),
         [0xff, 0xfe, ..] | [0xfe, 0xff, ..] | [0, 0, 0xfe, 0xff, ..] => {
@@ -73,82 +74,82 @@ fn unmarked(bytes: Vec<u8>) -> Result<Vec<u8>, ManifestError> {
     }
 }
 
-/// A file is itself, and a folder the files in it, by name.
-fn files_of(path: &Path) -> Result<Vec<PathBuf>, Failure> {
+/// Expands a directory to the files in it, sorted by name. Returns any other path as it is.
+fn expand_input_path(path: &Path) -> Result<Vec<PathBuf>, Failure> {
     if !path.is_dir() {
         return Ok(vec![path.to_owned()]);
     }
-    let entries = fs::read_dir(path).map_err(|e| unreadable(path, &e))?;
+    let entries = fs::read_dir(path).map_err(|e| read_error(path, &e))?;
     let mut entries: Vec<PathBuf> = entries
         .map(|entry| entry.map(|entry| entry.path()))
         .collect::<Result<_, _>>()
-        .map_err(|e| unreadable(path, &e))?;
+        .map_err(|e| read_error(path, &e))?;
     entries.sort();
-    remarks(&entries).iter().for_each(|remark| output::note(remark));
+    directory_notes(&entries).iter().for_each(|note| output::note(note));
     let files: Vec<PathBuf> = entries.into_iter().filter(|path| path.is_file()).collect();
     if files.is_empty() {
-        return Err(Failure::new(format!(
-            "there is no file in {}, and each would be a task",
-            path.display()
-        )));
+        return Err(Failure::new(format!("{} contains no files, so there are no tasks", path.display())));
     }
     Ok(files)
 }
 
-/// What somebody may not expect of the entries of a folder.
-fn remarks(entries: &[PathBuf]) -> Vec<String> {
-    let named = |is_meant: fn(&Path) -> bool| {
-        let mut found = entries.iter().filter(|path| is_meant(path));
+/// Returns notes about directory entries whose treatment may surprise the user: subdirectories and hidden
+/// files.
+fn directory_notes(entries: &[PathBuf]) -> Vec<String> {
+    let named = |predicate: fn(&Path) -> bool| {
+        let mut found = entries.iter().filter(|path| predicate(path));
         let first = found.next()?.display();
         Some(match found.count() {
             0 => first.to_string(),
             more => format!("{first} and {more} more"),
         })
     };
-    let folders = named(Path::is_dir)
-        .map(|which| format!("subfolders are left out ({which}): name them as inputs to take their files"));
-    let hidden = named(is_hidden_file)
-        .map(|which| format!("hidden files are tasks too ({which}): name the other files to leave them out"));
-    folders.into_iter().chain(hidden).collect()
+    let subdirs = named(Path::is_dir).map(|which| {
+        format!("subdirectories are skipped ({which}): name them as inputs to include their files")
+    });
+    let hidden = named(is_hidden_file).map(|which| {
+        format!("hidden files also become tasks ({which}): name the other files individually to exclude them")
+    });
+    subdirs.into_iter().chain(hidden).collect()
 }
 
 fn is_hidden_file(path: &Path) -> bool {
     path.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b".")) && path.is_file()
 }
 
-/// Whether an input is `-`, and no file has that name.
+/// Returns whether an input is `-` and no file has that name.
 fn is_standard_input(path: &Path) -> bool {
     path == Path::new("-") && !path.exists()
 }
 
-/// All of standard input, unless it is more than a task may get.
-fn piped_in(input: impl Read) -> Result<Vec<u8>, Failure> {
-    let (most, mut bytes) = (limit::COMPONENT_BYTES_MAX / 2, Vec::new());
-    input.take(most + 1).read_to_end(&mut bytes).map_err(|e| unreadable(Path::new("-"), &e))?;
-    if bytes.len() as u64 > most {
-        let most = output::bytes(most);
-        return Err(Failure::new(format!("standard input has more than the {most} that a task may get"))
-            .fix("split it into files, and name those"));
+/// Reads all of standard input. Fails if it exceeds a task's input limit.
+fn read_piped_input(input: impl Read) -> Result<Vec<u8>, Failure> {
+    let (max, mut bytes) = (limit::COMPONENT_BYTES_MAX / 2, Vec::new());
+    input.take(max + 1).read_to_end(&mut bytes).map_err(|e| read_error(Path::new("-"), &e))?;
+    if bytes.len() as u64 > max {
+        let max = output::bytes(max);
+        return Err(Failure::new(format!("standard input exceeds the limit of {max} per task"))
+            .fix("split it into files, and pass those as inputs"));
     }
     Ok(bytes)
 }
 
-fn unreadable(path: &Path, error: &std::io::Error) -> Failure {
+fn read_error(path: &Path, error: &std::io::Error) -> Failure {
     Failure::new(format!("cannot read the input {}: {error}", path.display()))
 }
 
-impl Source {
-    /// How many tasks there are.
-    pub fn tasks(&self) -> u32 {
+impl InputSource {
+    /// Returns the number of tasks.
+    pub fn task_count(&self) -> u32 {
         let count = match self {
             Self::Files(files) => files.len(),
             Self::Lines(lines) => lines.len(),
-            Self::Nothing(tasks) => *tasks as usize,
+            Self::NoInput(tasks) => *tasks as usize,
         };
         u32::try_from(count).unwrap_or(u32::MAX)
     }
 
-    /// The size of each input; `piped` is what `-` stands for.
+    /// Returns the size of each input. `piped` is the content of the input `-`.
     fn sizes(&self, piped: &[u8]) -> Result<Vec<u64>, Failure> {
         match self {
             Self::Files(files) => {
@@ -156,95 +157,94 @@ impl Source {
                     if is_standard_input(path) {
                         return Ok(piped.len() as u64);
                     }
-                    fs::metadata(path).map(|m| m.len()).map_err(|e| unreadable(path, &e))
+                    fs::metadata(path).map(|m| m.len()).map_err(|e| read_error(path, &e))
                 };
                 files.iter().map(size).collect()
             }
             Self::Lines(lines) => Ok(lines.iter().map(|line| line.len() as u64).collect()),
-            Self::Nothing(_) => Ok(Vec::new()),
+            Self::NoInput(_) => Ok(Vec::new()),
         }
     }
 
-    /// Hands the inputs in, a lot at a time: no more than that is in memory.
-    pub async fn hand_in(self, client: &Client, nodes: usize) -> Result<Packs, Failure> {
+    /// Uploads the inputs one batch at a time, so that only one batch is in memory.
+    pub async fn upload(self, client: &Client, nodes: usize) -> Result<UploadedInputs, Failure> {
         let is_piped =
             matches!(&self, Self::Files(files) if files.iter().any(|path| is_standard_input(path)));
-        let piped = if is_piped { piped_in(std::io::stdin())? } else { Vec::new() };
-        let tasks = self.tasks();
-        let lots = (LOTS_PER_NODE * nodes.max(1)).min(LOTS_MAX as usize) as u32;
-        let mut lot = tasks.div_ceil(lots).clamp(1, LOT_MAX);
-        // Lots of large inputs have fewer tasks, as long as there are not too many lots.
+        let piped = if is_piped { read_piped_input(std::io::stdin())? } else { Vec::new() };
+        let tasks = self.task_count();
+        let batch_count = (BATCHES_PER_NODE * nodes.max(1)).min(LOTS_MAX as usize) as u32;
+        let mut batch_size = tasks.div_ceil(batch_count).clamp(1, LOT_MAX);
+        // Use smaller batches for large inputs, as long as the number of batches stays within its limit.
         let sizes = self.sizes(&piped)?;
-        let is_large =
-            |lot: u32| sizes.chunks(lot as usize).any(|sizes| sizes.iter().sum::<u64>() > PACK_BYTES);
-        while lot > 1 && is_large(lot) && tasks.div_ceil(lot / 2) <= LOTS_MAX {
-            lot /= 2;
+        let is_large = |batch_size: u32| {
+            sizes.chunks(batch_size as usize).any(|sizes| sizes.iter().sum::<u64>() > PACK_BYTES)
+        };
+        while batch_size > 1 && is_large(batch_size) && tasks.div_ceil(batch_size / 2) <= LOTS_MAX {
+            batch_size /= 2;
         }
-        if let Some(size) = sizes.chunks(lot as usize).map(|sizes| sizes.iter().sum::<u64>()).max()
+        if let Some(size) = sizes.chunks(batch_size as usize).map(|sizes| sizes.iter().sum::<u64>()).max()
             && size > limit::COMPONENT_BYTES_MAX / 2
         {
-            let (size, most) = (output::bytes(size), output::bytes(limit::COMPONENT_BYTES_MAX / 2));
+            let (size, max) = (output::bytes(size), output::bytes(limit::COMPONENT_BYTES_MAX / 2));
             return Err(Failure::new(format!(
-                "the inputs of {lot} tasks have {size}, and go together: at most {most}"
+                "the inputs of a batch of {batch_size} tasks total {size}, which exceeds the limit of {max}"
             ))
-            .fix("make several jobs of them, or have the component read smaller pieces"));
+            .fix("split them into several jobs, or use smaller inputs"));
         }
-        if tasks.div_ceil(lot) > LOTS_MAX {
-            let most = u64::from(LOT_MAX) * u64::from(LOTS_MAX);
-            return Err(Failure::new(format!(
-                "{tasks} tasks are more than the {most} that one job may have"
-            ))
-            .fix("make several jobs of them"));
+        if tasks.div_ceil(batch_size) > LOTS_MAX {
+            let max = u64::from(LOT_MAX) * u64::from(LOTS_MAX);
+            return Err(Failure::new(format!("{tasks} tasks exceed the limit of {max} per job"))
+                .fix("split them into several jobs"));
         }
         let mut inputs = Vec::new();
-        let size = lot as usize;
+        let size = batch_size as usize;
         match self {
-            Self::Nothing(_) => {}
+            Self::NoInput(_) => {}
             Self::Lines(lines) => {
                 for lines in lines.chunks(size) {
                     let tasks = lines.iter().map(|line| line.clone().into()).collect();
-                    inputs.push(pack(client, Inputs { tasks }).await?);
+                    inputs.push(upload_pack(client, Inputs { tasks }).await?);
                 }
             }
             Self::Files(files) => {
                 for files in files.chunks(size) {
                     let read = |path: &PathBuf| {
                         let bytes = if is_standard_input(path) { Ok(piped.clone()) } else { fs::read(path) };
-                        bytes.map(Into::into).map_err(|e| unreadable(path, &e))
+                        bytes.map(Into::into).map_err(|e| read_error(path, &e))
                     };
                     let tasks = files.iter().map(read).collect::<Result<_, _>>()?;
-                    inputs.push(pack(client, Inputs { tasks }).await?);
+                    inputs.push(upload_pack(client, Inputs { tasks }).await?);
                 }
             }
         }
-        Ok(Packs { lot, inputs })
+        Ok(UploadedInputs { batch_size, inputs })
     }
 }
 
-async fn pack(client: &Client, inputs: Inputs) -> Result<Pack, Failure> {
+async fn upload_pack(client: &Client, inputs: Inputs) -> Result<Pack, Failure> {
     let bytes = inputs.encode();
     let size = bytes.len() as u64;
-    Ok(Pack { hash: hand_in(client, bytes.into()).await?, size })
+    Ok(Pack { hash: upload_blob(client, bytes.into()).await?, size })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn tasks_of(bytes: &[u8]) -> Result<Vec<Vec<u8>>, String> {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("lines.txt");
+    fn read_lines(bytes: &[u8]) -> Result<Vec<Vec<u8>>, String> {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("lines.txt");
         fs::write(&path, bytes).unwrap();
         match read(&[], Some(path.as_path()), 1) {
-            Ok(Source::Lines(lines)) => Ok(lines),
-            Ok(_) => panic!("these are no lines"),
+            Ok(InputSource::Lines(lines)) => Ok(lines),
+            Ok(_) => panic!("expected lines"),
             Err(failure) => Err(failure.to_string()),
         }
     }
 
     #[test]
     fn lines_with_a_byte_order_mark_are_read_as_text() {
-        // One byte of U+010A in UTF-16 is that of a line end.
+        // In UTF-16, one byte of U+010A equals a line feed.
         let text = "\u{feff}Köln\n\u{10a}\n";
         let forms: [Vec<u8>; 5] = [
             text.as_bytes().to_vec(),
@@ -254,39 +254,43 @@ mod tests {
             text.chars().map(u32::from).flat_map(u32::to_be_bytes).collect(),
         ];
         for bytes in forms {
-            assert_eq!(tasks_of(&bytes).unwrap(), ["Köln\n".as_bytes(), "\u{10a}\n".as_bytes()], "{bytes:?}");
+            assert_eq!(
+                read_lines(&bytes).unwrap(),
+                ["Köln\n".as_bytes(), "\u{10a}\n".as_bytes()],
+                "{bytes:?}"
+            );
         }
-        let cut = tasks_of(b"\xff\xfea\0b").unwrap_err();
+        let cut = read_lines(b"\xff\xfea\0b").unwrap_err();
         assert!(cut.contains("lines.txt: this is UTF-16") && cut.contains("as UTF-8"), "{cut}");
-        assert!(tasks_of(b"\xef\xbb\xbf").unwrap_err().contains("has no line"));
+        assert!(read_lines(b"\xef\xbb\xbf").unwrap_err().contains("has no lines"));
     }
 
     #[test]
     fn lines_without_a_mark_keep_every_byte() {
         let lines = [b"a\0\xfc\r\n".to_vec(), b"\xff\xfe\n".to_vec(), b"b\rc".to_vec()];
-        assert_eq!(tasks_of(&lines.concat()).unwrap(), lines);
+        assert_eq!(read_lines(&lines.concat()).unwrap(), lines);
     }
 
     #[test]
     fn standard_input_is_the_input_of_one_task() {
-        let piped = piped_in(b"a\nb\n".as_slice()).unwrap();
+        let piped = read_piped_input(b"a\nb\n".as_slice()).unwrap();
         assert_eq!(read(&["-".into()], None, 1).unwrap().sizes(&piped).unwrap(), [4]);
         let twice = read(&["-".into(), "-".into()], None, 1);
         assert!(twice.is_err_and(|failure| failure.message().contains("only once")));
     }
 
     #[test]
-    fn subfolders_and_hidden_files_are_remarked_upon() {
-        let folder = tempfile::tempdir().unwrap();
-        let entries = [".a", ".b", "c", "sub"].map(|name| folder.path().join(name));
+    fn subdirectories_and_hidden_files_produce_notes() {
+        let dir = tempfile::tempdir().unwrap();
+        let entries = [".a", ".b", "c", "sub"].map(|name| dir.path().join(name));
         for file in &entries[..3] {
             fs::write(file, "").unwrap();
         }
         fs::create_dir(&entries[3]).unwrap();
-        assert_eq!(files_of(folder.path()).unwrap(), &entries[..3]);
-        let said = remarks(&entries);
-        assert!(said[0].starts_with("subfolders are left out") && said[0].contains("sub)"), "{said:?}");
-        assert!(said[1].starts_with("hidden files") && said[1].contains(".a and 1 more)"), "{said:?}");
-        assert!(remarks(&entries[2..3]).is_empty());
+        assert_eq!(expand_input_path(dir.path()).unwrap(), &entries[..3]);
+        let notes = directory_notes(&entries);
+        assert!(notes[0].starts_with("subdirectories are skipped") && notes[0].contains("sub)"), "{notes:?}");
+        assert!(notes[1].starts_with("hidden files") && notes[1].contains(".a and 1 more)"), "{notes:?}");
+        assert!(directory_notes(&entries[2..3]).is_empty());
     }
 }

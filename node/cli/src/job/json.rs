@@ -1,6 +1,6 @@
-//! What became of a job, for programs: how it ended, and what each of its tasks left behind.
+//! JSON output of a job's result, and of each task's exit status and output.
 
-use super::task_output::{lots_of, read_lot};
+use super::task_output::{finished_batches, read_batch_output};
 use crate::output;
 use data_encoding::BASE64;
 use orbweave_api::Client;
@@ -10,39 +10,40 @@ use orbweave_core::job::pack::pieces::{Part, Stream};
 use orbweave_failure::Failure;
 use serde::Serialize;
 
-/// Of a longer output only the length is told: `job logs --task N` prints it.
+/// Maximum size of one output stream in the JSON. For a longer one, only the length is included;
+/// `job logs --task N` prints it.
 const OUTPUT_BYTES_MAX: usize = 1 << 20;
-/// So much of all outputs that are told together.
-const OUTPUTS_BYTES_MAX: usize = 64 << 20;
+/// Maximum total size of all outputs that are printed together.
+const TOTAL_OUTPUT_BYTES_MAX: usize = 64 << 20;
 
-/// A job that is over.
+/// A finished job with its tasks' results.
 #[derive(Serialize)]
-struct Finished<'a> {
+struct FinishedJob<'a> {
     #[serde(flatten)]
     job: &'a JobView,
-    /// Of each task, in their order.
+    /// The result of each task, in task order.
     #[serde(skip_serializing_if = "Option::is_none")]
     outputs: Option<Vec<TaskResult>>,
 }
 
-/// How a task ended, and what it wrote.
+/// A task's exit status and output.
 #[derive(Debug, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 struct TaskResult {
     task: u32,
-    /// Its exit code, where it came to its end.
+    /// The exit code, if the task ran to completion.
     #[serde(skip_serializing_if = "Option::is_none")]
     status: Option<i32>,
     #[serde(skip_serializing_if = "Option::is_none")]
     failure: Option<String>,
     runs: u32,
-    /// An output that is text.
+    /// The standard output, if it is valid UTF-8.
     #[serde(skip_serializing_if = "Option::is_none")]
     stdout: Option<String>,
-    /// One that is not.
+    /// The standard output in base64, if it is not valid UTF-8.
     #[serde(skip_serializing_if = "Option::is_none")]
     stdout_base64: Option<String>,
-    /// The length of one that is left out.
+    /// The length of the standard output, if it was omitted for its size.
     #[serde(skip_serializing_if = "Option::is_none")]
     stdout_bytes: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -53,38 +54,39 @@ struct TaskResult {
     stderr_bytes: Option<u64>,
 }
 
-/// Prints how a job ended, and what its tasks left behind.
+/// Prints a job's result with its tasks' output.
 pub async fn print(client: &Client, job: &JobView) -> Result<(), Failure> {
-    let (outputs, read) = outputs(client, job).await;
-    output::say_json(&Finished { job, outputs: Some(outputs) })?;
+    let (outputs, read) = collect_outputs(client, job).await;
+    output::print_json(&FinishedJob { job, outputs: Some(outputs) })?;
     read
 }
 
-/// The same of several, and what tasks left behind only of the jobs that were asked for.
+/// Prints the results of several jobs. Includes task output only for the jobs that `includes_output` selects.
 pub async fn print_several(
     client: &Client,
     jobs: &[JobView],
-    is_asked_for: impl Fn(&JobView) -> bool,
+    includes_output: impl Fn(&JobView) -> bool,
 ) -> Result<(), Failure> {
     let (mut all, mut all_read) = (Vec::new(), Ok(()));
     for job in jobs {
-        let mut finished = Finished { job, outputs: None };
-        if is_asked_for(job) {
-            let (outputs, read) = outputs(client, job).await;
+        let mut finished = FinishedJob { job, outputs: None };
+        if includes_output(job) {
+            let (outputs, read) = collect_outputs(client, job).await;
             finished.outputs = Some(outputs);
             all_read = all_read.and(read);
         }
         all.push(finished);
     }
-    output::say_json(&all)?;
+    output::print_json(&all)?;
     all_read
 }
 
-/// What the tasks of a job left behind. What cannot be read is lacking, and the failure says why.
-async fn outputs(client: &Client, job: &JobView) -> (Vec<TaskResult>, Result<(), Failure>) {
-    let (mut outputs, mut room, mut all_read) = (Vec::new(), OUTPUTS_BYTES_MAX, Ok(()));
-    for lot in lots_of(job, None) {
-        match results(client, job, lot, &mut room).await {
+/// Collects the results of a job's tasks. Batches that cannot be read are omitted, and the second value is
+/// the last such error.
+async fn collect_outputs(client: &Client, job: &JobView) -> (Vec<TaskResult>, Result<(), Failure>) {
+    let (mut outputs, mut budget, mut all_read) = (Vec::new(), TOTAL_OUTPUT_BYTES_MAX, Ok(()));
+    for batch in finished_batches(job, None) {
+        match read_batch_results(client, job, batch, &mut budget).await {
             Ok(results) => outputs.extend(results),
             Err(failure) => all_read = Err(failure),
         }
@@ -92,76 +94,82 @@ async fn outputs(client: &Client, job: &JobView) -> (Vec<TaskResult>, Result<(),
     (outputs, all_read)
 }
 
-/// Prints what the tasks left behind, one object a line.
+/// Prints the tasks' results as one JSON object per line.
 pub async fn print_lines(client: &Client, job: &JobView, only: Option<u32>) -> Result<(), Failure> {
-    for lot in lots_of(job, only) {
-        let mut room = OUTPUTS_BYTES_MAX;
-        let results = results(client, job, lot, &mut room).await?;
+    for batch in finished_batches(job, only) {
+        let mut budget = TOTAL_OUTPUT_BYTES_MAX;
+        let results = read_batch_results(client, job, batch, &mut budget).await?;
         let mut wanted = results.iter().filter(|result| only.is_none_or(|only| only == result.task));
-        wanted.try_for_each(output::say_json_line)?;
+        wanted.try_for_each(output::print_json_line)?;
     }
     Ok(())
 }
 
-async fn results(
+async fn read_batch_results(
     client: &Client,
     job: &JobView,
-    lot: &LotView,
-    room: &mut usize,
+    batch: &LotView,
+    budget: &mut usize,
 ) -> Result<Vec<TaskResult>, Failure> {
-    let Some(receipt) = &lot.receipt else { return Ok(Vec::new()) };
-    let (mut results, mut stdout, mut stderr) = (Vec::new(), Written::default(), Written::default());
+    let Some(receipt) = &batch.receipt else { return Ok(Vec::new()) };
+    let (mut results, mut stdout, mut stderr) =
+        (Vec::new(), CapturedOutput::default(), CapturedOutput::default());
     let take = |task, part: Part<'_>| {
         match part {
-            Part::Output(Stream::Stdout, bytes) => stdout.take(bytes, room),
-            Part::Output(Stream::Stderr, bytes) => stderr.take(bytes, room),
+            Part::Output(Stream::Stdout, bytes) => stdout.append(bytes, budget),
+            Part::Output(Stream::Stderr, bytes) => stderr.append(bytes, budget),
             Part::End(end) => {
-                results.push(result(task, end, std::mem::take(&mut stdout), std::mem::take(&mut stderr)));
+                results.push(task_result(
+                    task,
+                    end,
+                    std::mem::take(&mut stdout),
+                    std::mem::take(&mut stderr),
+                ));
             }
         }
         Ok(())
     };
-    read_lot(client, job, lot, receipt, take).await?;
+    read_batch_output(client, job, batch, receipt, take).await?;
     Ok(results)
 }
 
-/// What a task wrote to one of its outputs, or how much of it.
+/// One output stream of a task: its bytes, or only its length if it is too large.
 #[derive(Default)]
-struct Written {
-    held: Vec<u8>,
+struct CapturedOutput {
+    buffer: Vec<u8>,
     length: u64,
-    is_left_out: bool,
+    is_omitted: bool,
 }
 
-impl Written {
-    /// `room` is what all outputs together may still take.
-    fn take(&mut self, bytes: &[u8], room: &mut usize) {
+impl CapturedOutput {
+    /// Appends bytes to the stream. `budget` is the remaining capacity shared by all outputs.
+    fn append(&mut self, bytes: &[u8], budget: &mut usize) {
         self.length += bytes.len() as u64;
-        self.is_left_out |= self.held.len() + bytes.len() > OUTPUT_BYTES_MAX || bytes.len() > *room;
-        if self.is_left_out {
-            *room += std::mem::take(&mut self.held).len();
+        self.is_omitted |= self.buffer.len() + bytes.len() > OUTPUT_BYTES_MAX || bytes.len() > *budget;
+        if self.is_omitted {
+            *budget += std::mem::take(&mut self.buffer).len();
         } else {
-            *room -= bytes.len();
-            self.held.extend_from_slice(bytes);
+            *budget -= bytes.len();
+            self.buffer.extend_from_slice(bytes);
         }
     }
 
-    /// As text, in base64, or its length alone.
-    fn told(self) -> (Option<String>, Option<String>, Option<u64>) {
-        if self.is_left_out {
+    /// Returns the output as text, as base64, or as only its length. Exactly one is `Some`.
+    fn into_json_fields(self) -> (Option<String>, Option<String>, Option<u64>) {
+        if self.is_omitted {
             return (None, None, Some(self.length));
         }
-        match String::from_utf8(self.held) {
+        match String::from_utf8(self.buffer) {
             Ok(text) => (Some(text), None, None),
             Err(error) => (None, Some(BASE64.encode(error.as_bytes())), None),
         }
     }
 }
 
-fn result(task: u32, end: TaskOutput, stdout: Written, stderr: Written) -> TaskResult {
+fn task_result(task: u32, end: TaskOutput, stdout: CapturedOutput, stderr: CapturedOutput) -> TaskResult {
     let TaskOutput { status, failure, runs, .. } = end;
-    let (stdout, stdout_base64, stdout_bytes) = stdout.told();
-    let (stderr, stderr_base64, stderr_bytes) = stderr.told();
+    let (stdout, stdout_base64, stdout_bytes) = stdout.into_json_fields();
+    let (stderr, stderr_base64, stderr_bytes) = stderr.into_json_fields();
     TaskResult {
         task,
         status,
@@ -181,20 +189,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_output_is_text_or_base64_and_of_a_long_one_only_the_length_is_told() {
-        let written = |pieces: &[&[u8]], room: &mut usize| {
-            let mut written = Written::default();
-            pieces.iter().for_each(|piece| written.take(piece, room));
+    fn output_is_text_or_base64_or_only_a_length_if_too_long() {
+        let written = |chunks: &[&[u8]], budget: &mut usize| {
+            let mut written = CapturedOutput::default();
+            chunks.iter().for_each(|chunk| written.append(chunk, budget));
             written
         };
-        let (mut room, long) = (OUTPUTS_BYTES_MAX, vec![b'x'; OUTPUT_BYTES_MAX]);
+        let (mut budget, long) = (TOTAL_OUTPUT_BYTES_MAX, vec![b'x'; OUTPUT_BYTES_MAX]);
         let end = || TaskOutput { status: Some(3), runs: 2, ..TaskOutput::default() };
-        let told = |stdout, stderr| serde_json::to_string(&result(7, end(), stdout, stderr)).unwrap();
-        let said = told(written(&[b"a", b"b\n"], &mut room), written(&[b"\xff"], &mut room));
-        assert_eq!(said, r#"{"task":7,"status":3,"runs":2,"stdout":"ab\n","stderrBase64":"/w=="}"#);
-        let said = told(written(&[&long, b"x", b"y"], &mut room), Written::default());
-        assert_eq!(said, r#"{"task":7,"status":3,"runs":2,"stdoutBytes":1048578,"stderr":""}"#);
-        assert_eq!(room, OUTPUTS_BYTES_MAX - 4, "what is left out takes no room");
-        assert_eq!(written(&[b"abc", b"de"], &mut 4).told(), (None, None, Some(5)));
+        let to_json = |stdout, stderr| serde_json::to_string(&task_result(7, end(), stdout, stderr)).unwrap();
+        let json = to_json(written(&[b"a", b"b\n"], &mut budget), written(&[b"\xff"], &mut budget));
+        assert_eq!(json, r#"{"task":7,"status":3,"runs":2,"stdout":"ab\n","stderrBase64":"/w=="}"#);
+        let json = to_json(written(&[&long, b"x", b"y"], &mut budget), CapturedOutput::default());
+        assert_eq!(json, r#"{"task":7,"status":3,"runs":2,"stdoutBytes":1048578,"stderr":""}"#);
+        assert_eq!(budget, TOTAL_OUTPUT_BYTES_MAX - 4, "omitted output does not count against the budget");
+        assert_eq!(written(&[b"abc", b"de"], &mut 4).into_json_fields(), (None, None, Some(5)));
     }
 }

@@ -1,81 +1,90 @@
-//! What is said where a log is empty: that nothing was written, or why there is nobody who writes.
+//! Explains empty output of `logs` and `events`: either nothing was written, or no replica is running.
 
 use crate::args::{EventsArgs, GuestStream, LogsArgs};
-use crate::output::named;
+use crate::output::name_or;
 use orbweave_api::types::{Describe, InstanceView, Phase};
 use orbweave_model::WorkloadName;
 use std::collections::BTreeSet;
 
-/// Nodes that are named one by one.
+/// Maximum number of nodes that are listed by name.
 const NAMED_MAX: usize = 5;
 
-/// Why a log has nothing, and what to do to see more: of one workload, or of all on the node that is asked.
-pub fn of_log(known: Option<&Describe>, args: &LogsArgs) -> String {
+/// Explains why a log is empty, and how to see more. `details` is the selected workload, or `None` for all
+/// workloads of the queried node.
+pub fn explain_empty_log(details: Option<&Describe>, args: &LogsArgs) -> String {
     let what = match args.stream {
         None => "nothing",
         Some(GuestStream::Stdout) => "nothing to standard output",
         Some(GuestStream::Stderr) => "nothing to standard error",
     };
     let when = args.since.map_or("yet".to_owned(), |ago| format!("in the last {ago}"));
-    match known {
+    match details {
         None => format!(
-            "What runs on this node wrote {what} {when}; `orbweave logs WORKLOAD` asks all nodes that run it"
+            "The workloads on this node wrote {what} {when}; `orbweave logs WORKLOAD` queries all nodes \
+             that run a workload"
         ),
         Some(Describe { workload, .. }) if workload.deleted => {
-            format!("{} is deleted, and no node remembers that it wrote anything", workload.name)
+            format!("{} is deleted, and no node has logs of it", workload.name)
         }
-        Some(known) => of_workload(&known.workload.name, &known.instances, (what, &when), args.here),
+        Some(details) => {
+            explain_empty_workload_log(&details.workload.name, &details.instances, (what, &when), args.here)
+        }
     }
 }
 
-fn of_workload(
+fn explain_empty_workload_log(
     name: &WorkloadName,
     instances: &[InstanceView],
     (what, when): (&str, &str),
     only_here: bool,
 ) -> String {
-    let (nodes, zones) = places(instances);
-    let (on, within) = (enumerated(&nodes), enumerated(&zones));
+    let (nodes, zones) = running_locations(instances);
+    let (node_list, zone_list) = (format_name_list(&nodes), format_name_list(&zones));
     match (nodes.is_empty(), zones.is_empty()) {
-        (true, true) => format!("{name} wrote {what}: it does not run, and `orbweave why {name}` says why"),
+        (true, true) => {
+            format!("{name} wrote {what}: it is not running; see `orbweave why {name}` for the reason")
+        }
         (true, false) => {
-            format!("{name} runs in zone {within}, and only nodes there know what it writes: ask one of them")
+            format!(
+                "{name} runs in zone {zone_list}, and only nodes in that zone have its logs: query one of them"
+            )
         }
         _ if only_here => format!(
-            "{name} wrote {what} on this node {when}; it runs on {on}, and without `--here` all of them are asked"
+            "{name} wrote {what} on this node {when}; it runs on {node_list}: omit `--here` to query all of them"
         ),
         _ => format!(
-            "{name} wrote {what} {when}; it runs on {on}, and `orbweave logs {name} --follow` waits for what it writes"
+            "{name} wrote {what} {when}; it runs on {node_list}, and `orbweave logs {name} --follow` waits for new \
+             output"
         ),
     }
 }
 
-/// Why nothing is told of what happened to a workload.
-pub fn of_events(EventsArgs { workload, here, since, .. }: &EventsArgs) -> String {
+/// Explains why there are no events to show.
+pub fn explain_empty_events(EventsArgs { workload, here, since, .. }: &EventsArgs) -> String {
     match (since, workload) {
         (Some(ago), _) => {
-            format!("Nothing happened in the last {ago}; without `--since` all that is remembered is told")
+            format!("No events in the last {ago}; omit `--since` to show all stored events")
         }
-        (None, None) => "This node remembers nothing that happened".to_owned(),
+        (None, None) => "This node has no stored events".to_owned(),
         (None, Some(name)) if *here => {
-            format!("This node remembers nothing of {name}; without `--here` all that run it are asked")
+            format!("This node has no events for {name}; omit `--here` to query all nodes that run it")
         }
         (None, Some(name)) => {
-            format!("No node remembers what happened to {name}; `orbweave describe {name}` says how it is")
+            format!("No node has events for {name}; see `orbweave describe {name}` for its state")
         }
     }
 }
 
-/// The nodes on which it runs, and other zones in which it does.
-fn places(instances: &[InstanceView]) -> (BTreeSet<String>, BTreeSet<String>) {
+/// Returns the nodes that run the given replicas, and the other zones that do.
+fn running_locations(instances: &[InstanceView]) -> (BTreeSet<String>, BTreeSet<String>) {
     let here = instances.iter().filter(|instance| instance.phase == Phase::Running);
-    let node = |i: &InstanceView| Some(named(&i.node_name, &i.node?.short()));
+    let node = |i: &InstanceView| Some(name_or(&i.node_name, &i.node?.short()));
     let elsewhere = instances.iter().filter(|instance| instance.elsewhere_runs);
     (here.filter_map(node).collect(), elsewhere.map(|instance| instance.node_name.clone()).collect())
 }
 
-/// `a`, `a and b`, `a, b and c`, or the first few and how many more.
-fn enumerated(names: &BTreeSet<String>) -> String {
+/// Formats names as `a`, `a and b` or `a, b and c`, or as the first few and the number of others.
+fn format_name_list(names: &BTreeSet<String>) -> String {
     let mut shown: Vec<String> = names.iter().take(NAMED_MAX).cloned().collect();
     if names.len() > NAMED_MAX {
         shown.push(format!("{} more", names.len() - NAMED_MAX));
@@ -91,7 +100,7 @@ mod tests {
     use super::*;
     use orbweave_model::NodeId;
 
-    fn on(node: &str, phase: Phase) -> InstanceView {
+    fn replica_on(node: &str, phase: Phase) -> InstanceView {
         InstanceView {
             workload: "hello".parse().unwrap(),
             slot: 0,
@@ -108,28 +117,36 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_log_is_told_from_one_of_what_does_not_run() {
-        let said = |instances: &[InstanceView], only_here| {
-            of_workload(&"hello".parse().unwrap(), instances, ("nothing", "yet"), only_here)
+    fn an_empty_log_is_distinguished_from_a_workload_that_is_not_running() {
+        let explain = |instances: &[InstanceView], only_here| {
+            explain_empty_workload_log(&"hello".parse().unwrap(), instances, ("nothing", "yet"), only_here)
         };
-        let runs = [on("b", Phase::Running), on("a", Phase::Running), on("c", Phase::Starting)];
+        let runs = [
+            replica_on("b", Phase::Running),
+            replica_on("a", Phase::Running),
+            replica_on("c", Phase::Starting),
+        ];
         assert_eq!(
-            said(&runs, false),
-            "hello wrote nothing yet; it runs on a and b, and `orbweave logs hello --follow` waits for what it writes"
+            explain(&runs, false),
+            "hello wrote nothing yet; it runs on a and b, and `orbweave logs hello --follow` waits for new \
+             output"
         );
-        assert!(said(&runs, true).contains("on this node yet; it runs on a and b, and without `--here`"));
-        for idle in [&[][..], &[on("a", Phase::Failed)]] {
-            let expected = "hello wrote nothing: it does not run, and `orbweave why hello` says why";
-            assert_eq!(said(idle, false), expected);
+        assert!(explain(&runs, true).contains("on this node yet; it runs on a and b: omit `--here`"));
+        for idle in [&[][..], &[replica_on("a", Phase::Failed)]] {
+            let expected = "hello wrote nothing: it is not running; see `orbweave why hello` for the reason";
+            assert_eq!(explain(idle, false), expected);
         }
-        assert!(said(&[on("north", Phase::Elsewhere)], false).starts_with("hello runs in zone north, "));
+        assert!(
+            explain(&[replica_on("north", Phase::Elsewhere)], false)
+                .starts_with("hello runs in zone north, ")
+        );
     }
 
     #[test]
-    fn of_many_nodes_only_a_few_are_named() {
+    fn long_name_lists_are_abbreviated() {
         let names = |count: u32| (0..count).map(|n| format!("n{n}")).collect();
-        assert_eq!(enumerated(&names(1)), "n0");
-        assert_eq!(enumerated(&names(3)), "n0, n1 and n2");
-        assert_eq!(enumerated(&names(7)), "n0, n1, n2, n3, n4 and 2 more");
+        assert_eq!(format_name_list(&names(1)), "n0");
+        assert_eq!(format_name_list(&names(3)), "n0, n1 and n2");
+        assert_eq!(format_name_list(&names(7)), "n0, n1, n2, n3, n4 and 2 more");
     }
 }

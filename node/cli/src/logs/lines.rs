@@ -1,75 +1,78 @@
-//! Lines of guests put together again: a long one comes in pieces, between those of others.
+//! Reassembles guest log lines. A long line arrives in chunks, interleaved with other lines.
 
 use orbweave_api::log::LogEntry;
 use orbweave_api::types::{LogLine, LogStream};
 use orbweave_model::{InstanceId, NodeId};
 use std::collections::BTreeMap;
 
-/// What waits of lines that are not complete. Beyond it the longest one is handed out as it is.
-const WAITING_BYTES_MAX: usize = 64 << 20;
+/// Maximum total size of incomplete lines. Above it, the longest one is emitted truncated.
+const PENDING_BYTES_MAX: usize = 64 << 20;
 
-/// Which line a piece belongs to.
-type Key = (NodeId, InstanceId, u64);
+/// Identifies the line that a chunk belongs to.
+type LineKey = (NodeId, InstanceId, u64);
 
-/// A line with all that was written of it.
+/// A reassembled log line.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Line {
-    /// When it came, from where, and its text.
+    /// The line's time, source and text.
     pub line: LogLine,
-    /// What the guest wrote.
+    /// The raw bytes that the guest wrote.
     pub bytes: Vec<u8>,
-    /// Whether some of it is not here.
-    pub is_cut: bool,
+    /// Whether the end of the line is missing.
+    pub is_truncated: bool,
 }
 
-/// Lines of which pieces are still to come.
+/// Buffers incomplete lines until their remaining chunks arrive.
 #[derive(Debug, Default)]
-pub struct Lines {
-    waiting: BTreeMap<Key, Line>,
-    bytes: usize,
+pub struct LineAssembler {
+    pending: BTreeMap<LineKey, Line>,
+    pending_bytes: usize,
 }
 
-impl Lines {
-    /// Takes what came next, and gives the lines that can be shown now.
-    pub fn take(&mut self, entry: LogEntry) -> Vec<Line> {
+impl LineAssembler {
+    /// Adds the next entry, and returns the lines that are ready to print.
+    pub fn push(&mut self, entry: LogEntry) -> Vec<Line> {
         let (node, instance, bytes) = (entry.line.node, entry.line.instance, entry.bytes());
         let Some(number) = entry.piece_of else {
-            // What the host says of an instance may be that the rest was dropped.
+            // A host line about an instance may report that the rest of its output was dropped.
             let mut lines = Vec::new();
             if entry.line.stream == LogStream::Host {
-                lines = self.cut(|key| (key.0, key.1) == (node, instance));
+                lines = self.flush_matching(|key| (key.0, key.1) == (node, instance));
             }
-            lines.push(Line { line: entry.line, bytes, is_cut: false });
+            lines.push(Line { line: entry.line, bytes, is_truncated: false });
             return lines;
         };
-        let (key, is_whole) = ((node, instance, number), !entry.continues);
-        self.bytes += bytes.len();
-        match self.waiting.get_mut(&key) {
+        let (key, is_last_chunk) = ((node, instance, number), !entry.continues);
+        self.pending_bytes += bytes.len();
+        match self.pending.get_mut(&key) {
             Some(line) => line.bytes.extend_from_slice(&bytes),
-            None => drop(self.waiting.insert(key, Line { line: entry.line, bytes, is_cut: false })),
+            None => drop(self.pending.insert(key, Line { line: entry.line, bytes, is_truncated: false })),
         }
-        if is_whole {
+        if is_last_chunk {
             return self.remove(&key).into_iter().collect();
         }
-        let longest = self.waiting.iter().max_by_key(|(_, line)| line.bytes.len()).map(|(key, _)| *key);
-        let is_too_much = self.bytes > WAITING_BYTES_MAX;
-        longest.filter(|_| is_too_much).map(|longest| self.cut(|key| *key == longest)).unwrap_or_default()
+        let longest = self.pending.iter().max_by_key(|(_, line)| line.bytes.len()).map(|(key, _)| *key);
+        let is_over_limit = self.pending_bytes > PENDING_BYTES_MAX;
+        longest
+            .filter(|_| is_over_limit)
+            .map(|longest| self.flush_matching(|key| *key == longest))
+            .unwrap_or_default()
     }
 
-    /// Nothing more comes: what there is of lines that have no end.
-    pub fn rest(&mut self) -> Vec<Line> {
-        self.cut(|_| true)
+    /// Returns all incomplete lines as truncated. Called when no more chunks will arrive.
+    pub fn flush(&mut self) -> Vec<Line> {
+        self.flush_matching(|_| true)
     }
 
-    fn cut(&mut self, which: impl Fn(&Key) -> bool) -> Vec<Line> {
-        let keys: Vec<Key> = self.waiting.keys().filter(|key| which(key)).copied().collect();
+    fn flush_matching(&mut self, predicate: impl Fn(&LineKey) -> bool) -> Vec<Line> {
+        let keys: Vec<LineKey> = self.pending.keys().filter(|key| predicate(key)).copied().collect();
         let cut = keys.iter().filter_map(|key| self.remove(key));
-        cut.map(|line| Line { is_cut: true, ..line }).collect()
+        cut.map(|line| Line { is_truncated: true, ..line }).collect()
     }
 
-    fn remove(&mut self, key: &Key) -> Option<Line> {
-        let mut line = self.waiting.remove(key)?;
-        self.bytes -= line.bytes.len();
+    fn remove(&mut self, key: &LineKey) -> Option<Line> {
+        let mut line = self.pending.remove(key)?;
+        self.pending_bytes -= line.bytes.len();
         let text = line.bytes.strip_suffix(b"\n").unwrap_or(&line.bytes);
         line.line.text = String::from_utf8_lossy(text).trim_end_matches('\r').to_owned();
         Some(line)
@@ -80,7 +83,7 @@ impl Lines {
 mod tests {
     use super::*;
 
-    fn entry(stream: LogStream, text: &str, piece_of: Option<u64>, continues: bool) -> LogEntry {
+    fn entry(stream: LogStream, text: &str, line_id: Option<u64>, continues: bool) -> LogEntry {
         let line = LogLine {
             at_ms: 1,
             node: NodeId([1; 32]),
@@ -90,46 +93,46 @@ mod tests {
             text: text.to_owned(),
         };
         let end = if continues { "" } else { "\n" };
-        LogEntry::new(line, format!("{text}{end}").as_bytes(), piece_of, continues)
+        LogEntry::new(line, format!("{text}{end}").as_bytes(), line_id, continues)
     }
 
     fn texts(lines: Vec<Line>) -> Vec<(String, bool)> {
-        lines.into_iter().map(|line| (String::from_utf8(line.bytes).unwrap(), line.is_cut)).collect()
+        lines.into_iter().map(|line| (String::from_utf8(line.bytes).unwrap(), line.is_truncated)).collect()
     }
 
     #[test]
-    fn a_long_line_is_one_again_though_others_come_between() {
-        let mut lines = Lines::default();
+    fn interleaved_chunks_are_reassembled_into_lines() {
+        let mut lines = LineAssembler::default();
         let mut take = |text: &str, of: Option<u64>, continues: bool| {
-            texts(lines.take(entry(LogStream::Stdout, text, of, continues)))
+            texts(lines.push(entry(LogStream::Stdout, text, of, continues)))
         };
         assert_eq!(take("a", Some(1), true), []);
         assert_eq!(take("b", Some(2), true), []);
         assert_eq!(take("short", None, false), [("short\n".to_owned(), false)]);
         assert_eq!(take("B", Some(2), false), [("bB\n".to_owned(), false)]);
         assert_eq!(take("A", Some(1), false), [("aA\n".to_owned(), false)]);
-        assert_eq!((lines.rest(), lines.bytes), (Vec::new(), 0));
+        assert_eq!((lines.flush(), lines.pending_bytes), (Vec::new(), 0));
     }
 
     #[test]
-    fn a_line_whose_rest_was_dropped_is_shown_as_far_as_it_goes() {
-        let mut lines = Lines::default();
-        assert_eq!(lines.take(entry(LogStream::Stderr, "begun", Some(1), true)), []);
-        let shown = texts(lines.take(entry(LogStream::Host, "lines are dropped", None, false)));
+    fn a_line_whose_rest_was_dropped_is_emitted_truncated() {
+        let mut lines = LineAssembler::default();
+        assert_eq!(lines.push(entry(LogStream::Stderr, "begun", Some(1), true)), []);
+        let shown = texts(lines.push(entry(LogStream::Host, "lines are dropped", None, false)));
         assert_eq!(shown, [("begun".to_owned(), true), ("lines are dropped\n".to_owned(), false)]);
-        lines.take(entry(LogStream::Stderr, "again", Some(2), true));
-        assert_eq!(texts(lines.rest()), [("again".to_owned(), true)]);
+        lines.push(entry(LogStream::Stderr, "again", Some(2), true));
+        assert_eq!(texts(lines.flush()), [("again".to_owned(), true)]);
     }
 
     #[test]
-    fn lines_without_end_do_not_fill_the_memory() {
-        let (mut lines, piece) = (Lines::default(), "x".repeat(1 << 20));
+    fn unterminated_lines_use_bounded_memory() {
+        let (mut lines, chunk) = (LineAssembler::default(), "x".repeat(1 << 20));
         let mut shown = 0;
         for n in 0..200 {
-            let cut = lines.take(entry(LogStream::Stdout, &piece, Some(n % 3), true));
+            let cut = lines.push(entry(LogStream::Stdout, &chunk, Some(n % 3), true));
             shown += cut.iter().map(|line| line.bytes.len()).sum::<usize>();
-            assert!(lines.bytes <= WAITING_BYTES_MAX);
+            assert!(lines.pending_bytes <= PENDING_BYTES_MAX);
         }
-        assert_eq!(shown + lines.bytes, 200 << 20);
+        assert_eq!(shown + lines.pending_bytes, 200 << 20);
     }
 }

@@ -1,35 +1,35 @@
-//! The last of what is remembered, and all that follows.
+//! Implements `--tail`: shows the last stored entries, and all that follow.
 
 use std::collections::VecDeque;
 
-/// Holds so many values back until all that is remembered has come.
+/// Buffers the last values of a stream until all stored entries have arrived.
 #[derive(Debug)]
 pub struct Tail<T> {
-    /// None once the rest is to be shown as it comes.
+    /// Number of values to keep, or `None` to pass values through as they arrive.
     keep: Option<usize>,
-    held: VecDeque<T>,
+    buffer: VecDeque<T>,
 }
 
 impl<T> Tail<T> {
-    /// Of so many, or of all.
+    /// Creates a buffer that keeps the last `keep` values, or passes all values through for `None`.
     pub fn new(keep: Option<usize>) -> Self {
-        Self { keep, held: VecDeque::new() }
+        Self { keep, buffer: VecDeque::new() }
     }
 
-    /// What can be shown at once.
-    pub fn take(&mut self, value: T) -> Option<T> {
+    /// Adds a value. Returns it if it can be shown immediately.
+    pub fn push(&mut self, value: T) -> Option<T> {
         let Some(keep) = self.keep else { return Some(value) };
-        self.held.push_back(value);
-        if self.held.len() > keep {
-            self.held.pop_front();
+        self.buffer.push_back(value);
+        if self.buffer.len() > keep {
+            self.buffer.pop_front();
         }
         None
     }
 
-    /// All that is remembered has come: what is left of it.
-    pub fn end(&mut self) -> VecDeque<T> {
+    /// Marks the end of the stored entries, and returns the buffered values.
+    pub fn flush(&mut self) -> VecDeque<T> {
         self.keep = None;
-        std::mem::take(&mut self.held)
+        std::mem::take(&mut self.buffer)
     }
 }
 
@@ -38,13 +38,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_last_are_kept_and_what_follows_is_shown_at_once() {
+    fn the_last_values_are_kept_and_later_ones_pass_through() {
         let mut tail = Tail::new(Some(2));
-        assert!((1..=5).all(|n| tail.take(n).is_none()));
-        assert_eq!(tail.end(), [4, 5]);
-        assert_eq!((tail.take(6), tail.end()), (Some(6), VecDeque::new()));
-        assert_eq!(Tail::new(None).take(1), Some(1));
+        assert!((1..=5).all(|n| tail.push(n).is_none()));
+        assert_eq!(tail.flush(), [4, 5]);
+        assert_eq!((tail.push(6), tail.flush()), (Some(6), VecDeque::new()));
+        assert_eq!(Tail::new(None).push(1), Some(1));
         let mut none = Tail::new(Some(0));
-        assert_eq!((none.take(1), none.end()), (None, VecDeque::new()));
+        assert_eq!((none.push(1), none.flush()), (None, VecDeque::new()));
     }
 }

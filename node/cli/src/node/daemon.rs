@@ -1,7 +1,7 @@
-//! `up -d`: the same program again, in a session of its own, and a wait for its word.
+//! `up -d`: runs the node as a child process in a new session, and waits until it is ready.
 //!
-//! The child says one line on its standard output when it is up: its status. If the
-//! pipe closes without that line, the child has ended, and what it wrote tells why.
+//! Once the child is up, it writes its status as one line to its standard output. If the pipe closes without
+//! that line, the child has exited, and its log contains the reason.
 
 use super::up::{put_in_order, told, warn_of_files};
 use crate::args::{NodeArgs, NodeFlags, UpArgs};
@@ -16,29 +16,29 @@ use std::process::Stdio;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::{Child, Command};
 
-/// What is shown of a log when the node did not come up.
+/// Number of bytes shown from the end of the log when the node fails to start.
 const LOG_TAIL_BYTES: u64 = 4 * 1024;
 
-/// Starts the node in the background and returns once it answers.
+/// Starts the node in the background and returns once it is ready.
 pub async fn run(dir: &StateDir, args: &UpArgs, flags: &NodeFlags) -> Result<(), Failure> {
     membership::require_mesh(dir)?;
     membership::note_lost_store(dir);
     dir.create()?;
     orbweave_host::driver::room_to_start(dir.path()).map_err(Failure::new)?;
-    // Says who runs there already, if anybody; the child takes the lock for good.
+    // Fails if a node already runs in this directory. The child then acquires the lock and keeps it.
     let lock = dir.lock()?;
     put_in_order(dir, args).inspect_err(|failure| last_words::keep(dir, failure))?;
     drop(lock);
     let args = &args.node;
-    // The child says it to its log alone.
+    // The child would write these warnings only to its log.
     warn_of_files(dir, args);
     let path = dir.log();
     let log = OpenOptions::new().create(true).append(true).mode(0o600).open(&path);
     let mut log = log.map_err(io_error("write", &path))?;
-    let before = log.seek(SeekFrom::End(0)).map_err(io_error("write", &path))?;
-    let mut child = start(dir, args, flags, log)?;
-    match first_line(&mut child).await {
-        Some(status) => output::say(&format!(
+    let log_offset = log.seek(SeekFrom::End(0)).map_err(io_error("write", &path))?;
+    let mut child = spawn_node(dir, args, flags, log)?;
+    match read_child_status(&mut child).await {
+        Some(status) => output::print(&format!(
             "{}  process       {}\n  log           {}\n",
             told(&status),
             status.pid,
@@ -46,24 +46,24 @@ pub async fn run(dir: &StateDir, args: &UpArgs, flags: &NodeFlags) -> Result<(),
         )),
         None => {
             let code = child.wait().await.map_or_else(|e| e.to_string(), |status| status.to_string());
-            let said = tail(dir, before);
-            let said = if said.is_empty() { String::new() } else { format!(":\n{said}") };
-            Err(Failure::new(format!("the node did not come up ({code}){said}"))
-                .fix(format!("all that it wrote is in {}", dir.log().display())))
+            let log_tail = read_log_tail(dir, log_offset);
+            let log_tail = if log_tail.is_empty() { String::new() } else { format!(":\n{log_tail}") };
+            Err(Failure::new(format!("the node failed to start ({code}){log_tail}"))
+                .fix(format!("the full log is in {}", dir.log().display())))
         }
     }
 }
 
-fn start(dir: &StateDir, args: &NodeArgs, flags: &NodeFlags, log: File) -> Result<Child, Failure> {
-    let program =
-        std::env::current_exe().map_err(|e| Failure::new(format!("cannot find this program: {e}")))?;
+fn spawn_node(dir: &StateDir, args: &NodeArgs, flags: &NodeFlags, log: File) -> Result<Child, Failure> {
+    let program = std::env::current_exe()
+        .map_err(|e| Failure::new(format!("cannot find the orbweave executable: {e}")))?;
     Command::new(&program)
         .arg("--dir")
         .arg(dir.path())
         .args(["up", "--detached"])
         .args(args.to_args())
         .args(flags.to_args())
-        // What it keeps open must not hold a file system that the user wants to leave.
+        // The node's working directory must not keep a file system from being unmounted.
         .current_dir("/")
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
@@ -73,18 +73,18 @@ fn start(dir: &StateDir, args: &NodeArgs, flags: &NodeFlags, log: File) -> Resul
         .map_err(|e| Failure::new(format!("cannot start {}: {e}", program.display())))
 }
 
-async fn first_line(child: &mut Child) -> Option<Status> {
+async fn read_child_status(child: &mut Child) -> Option<Status> {
     let mut line = String::new();
     BufReader::new(child.stdout.take()?).read_line(&mut line).await.ok()?;
     serde_json::from_str(&line).ok()
 }
 
-/// What the child wrote since then, at most its last part.
-fn tail(dir: &StateDir, since: u64) -> String {
+/// Returns the log from byte `offset` onwards, limited to its last `LOG_TAIL_BYTES`.
+fn read_log_tail(dir: &StateDir, offset: u64) -> String {
     let read = || -> std::io::Result<Vec<u8>> {
         let mut file = File::open(dir.log())?;
         let end = file.seek(SeekFrom::End(0))?;
-        file.seek(SeekFrom::Start(since.max(end.saturating_sub(LOG_TAIL_BYTES))))?;
+        file.seek(SeekFrom::Start(offset.max(end.saturating_sub(LOG_TAIL_BYTES))))?;
         let mut bytes = Vec::new();
         file.take(LOG_TAIL_BYTES).read_to_end(&mut bytes)?;
         Ok(bytes)
@@ -92,12 +92,12 @@ fn tail(dir: &StateDir, since: u64) -> String {
     String::from_utf8_lossy(&read().unwrap_or_default()).trim_end().to_owned()
 }
 
-/// In the child: says that it is up, and leaves the pipe.
-pub fn tell_parent(status: &Status) {
+/// Reports readiness to the parent process and closes the pipe. Called in the child.
+pub fn notify_parent(status: &Status) {
     let mut line = serde_json::to_vec(status).unwrap_or_default();
     line.push(b'\n');
     let mut out = std::io::stdout().lock();
-    // A parent that was interrupted does not matter to the node.
+    // The node keeps running even if the parent was interrupted.
     let _ = out.write_all(&line).and_then(|()| out.flush());
     drop(out);
     if let Ok(null) = OpenOptions::new().write(true).open("/dev/null") {

@@ -1,4 +1,4 @@
-//! `init`: the first document of a mesh, its keys, and the certificate of its first node.
+//! `init`: creates a mesh's genesis document, its keys, and the certificate of its first node.
 
 use crate::args::InitArgs;
 use crate::output::{self, Format, hints};
@@ -12,7 +12,7 @@ use std::path::PathBuf;
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Founded {
+struct CreatedMesh {
     mesh: MeshId,
     mesh_name: WorkloadName,
     node: NodeId,
@@ -20,43 +20,44 @@ struct Founded {
     dir: PathBuf,
 }
 
-/// Founds a mesh in an empty state directory, and says what was made.
+/// Creates a mesh in an empty state directory, and prints a summary.
 pub fn run(dir: &StateDir, args: InitArgs) -> Result<(), Failure> {
     let format = args.output.format;
-    let (founded, keys) = prepare(dir, args)?;
+    let (created, keys) = prepare(dir, args)?;
     match format {
-        Format::Json => output::say_json(&founded),
-        Format::Text => output::say(&told(&founded, &keys)),
+        Format::Json => output::print_json(&created),
+        Format::Text => output::print(&format_summary(&created, &keys)),
     }
 }
 
-fn prepare(dir: &StateDir, args: InitArgs) -> Result<(Founded, PrincipalKeys), Failure> {
+fn prepare(dir: &StateDir, args: InitArgs) -> Result<(CreatedMesh, PrincipalKeys), Failure> {
     dir.create()?;
-    // First without the lock, which a node that runs there holds; then for one that was
-    // founded meanwhile.
-    refuse_member(dir)?;
+    // Check first without the lock, which a running node would hold. Check again with it, in case a mesh was
+    // created in between.
+    ensure_not_member(dir)?;
     let _lock = dir.lock()?;
-    refuse_member(dir)?;
+    ensure_not_member(dir)?;
     let node = dir.key_or_new(KeyFile::Node)?;
     let name = args.name.unwrap_or_else(|| node_name(node.node_id()));
-    let keys = PrincipalKeys::draw(dir)?;
+    let keys = PrincipalKeys::load_or_generate(dir)?;
     let (mesh, genesis, certificate) =
-        found(&args.mesh, &name, node.node_id(), &keys, args.partition.millis())?;
+        create_genesis(&args.mesh, &name, node.node_id(), &keys, args.partition.millis())?;
     dir.write(&dir.certificate(), &certificate)?;
-    // Last, since it is what makes the directory a member's: a crash before leaves none.
+    // Write the genesis document last, because it marks the directory as a member's. An earlier crash leaves
+    // no member.
     dir.write_new(&dir.genesis(), &genesis)?;
-    let founded =
-        Founded { mesh, mesh_name: args.mesh, node: node.node_id(), name, dir: dir.path().to_owned() };
-    Ok((founded, keys))
+    let created =
+        CreatedMesh { mesh, mesh_name: args.mesh, node: node.node_id(), name, dir: dir.path().to_owned() };
+    Ok((created, keys))
 }
 
-fn refuse_member(dir: &StateDir) -> Result<(), Failure> {
-    // A genesis that is lost can be had again; a node that has run has a store.
+fn ensure_not_member(dir: &StateDir) -> Result<(), Failure> {
+    // A lost genesis document can be fetched again, so also check for the database of a node that has run.
     if !dir.has(&dir.genesis())? && !dir.has(&dir.database())? {
         return Ok(());
     }
     Err(Failure::new(format!("{} already belongs to a mesh", dir.path().display()))
-        .fix("run its node with `orbweave up`, or give another --dir"))
+        .fix("start its node with `orbweave up`, or pass another --dir"))
 }
 
 struct PrincipalKeys {
@@ -67,7 +68,7 @@ struct PrincipalKeys {
 }
 
 impl PrincipalKeys {
-    fn draw(dir: &StateDir) -> Result<Self, Failure> {
+    fn load_or_generate(dir: &StateDir) -> Result<Self, Failure> {
         Ok(Self {
             root: dir.key_or_new(KeyFile::Root)?,
             admission: dir.key_or_new(KeyFile::Admission)?,
@@ -77,8 +78,8 @@ impl PrincipalKeys {
     }
 }
 
-/// The genesis document, and a certificate for the first node, both verified as others will.
-fn found(
+/// Creates the genesis document and the first node's certificate, and verifies both as other nodes will.
+fn create_genesis(
     mesh: &WorkloadName,
     name: &WorkloadName,
     node: NodeId,
@@ -87,7 +88,7 @@ fn found(
 ) -> Result<(MeshId, Vec<u8>, Vec<u8>), Failure> {
     let now = Wall(output::now_ms());
     let grant = |key: &SecretKey, roles| Grant { key: key.public(), roles };
-    let salt = random_bytes().map_err(|e| Failure::new(format!("no randomness: {e}")))?;
+    let salt = random_bytes().map_err(|e| Failure::new(format!("cannot generate random bytes: {e}")))?;
     let genesis = Genesis {
         name: mesh.to_string(),
         roots: vec![keys.root.public()],
@@ -111,23 +112,19 @@ fn found(
     Ok((mesh, document, certificate))
 }
 
-fn told(founded: &Founded, keys: &PrincipalKeys) -> String {
-    let Founded { mesh, mesh_name, node, name, dir } = founded;
+fn format_summary(created: &CreatedMesh, keys: &PrincipalKeys) -> String {
+    let CreatedMesh { mesh, mesh_name, node, name, dir } = created;
     let dir = dir.display();
     format!(
-        "Founded the mesh {mesh_name} ({mesh})\n\
-         This node is {name} ({node})\n\
-         Keys in {dir}, readable by you alone:\n  \
-           root.key       {root}  signs who may do what; keep it off this machine once all is set up\n  \
-           admission.key  {admission}  lets nodes in\n  \
-           publisher.key  {publisher}  signs releases\n  \
-           operator.key   {operator}  signs what should run\n\
-         Next: {next}\n",
+        "Created the mesh {mesh_name} ({mesh})\nThis node is {name} ({node})\nKeys in {dir}, readable only \
+         by you:\n  root.key       {root}  grants and revokes roles; move it off this machine after setup\n  \
+         admission.key  {admission}  admits nodes\n  publisher.key  {publisher}  signs releases\n  \
+         operator.key   {operator}  signs workloads\nNext: {next}\n",
         root = keys.root.public().short(),
         admission = keys.admission.public().short(),
         publisher = keys.publisher.public().short(),
         operator = keys.operator.public().short(),
-        next = hints::typed("orbweave up -d"),
+        next = hints::with_dir_flag("orbweave up -d"),
     )
 }
 
@@ -136,7 +133,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_mesh_is_founded_whose_first_node_is_certified() {
+    fn init_creates_a_mesh_and_certifies_its_first_node() {
         let temp = tempfile::tempdir().unwrap();
         let dir = StateDir::locate(Some(temp.path().join("state"))).unwrap();
         let output = crate::args::OutputArg { format: Format::Json };

@@ -1,5 +1,5 @@
-//! `join`: shows a ticket to the node that issued it, keeps what comes back, runs the node.
-//! So does a member that lost a part of what makes it one, and stays the node that it was.
+//! `join`: presents a ticket to the node that issued it, saves the returned credentials, and starts the node.
+//! A member that has lost part of its credentials joins in the same way and keeps its identity.
 
 use super::settings::Settings;
 use super::{daemon, join_failure, rekey, repair, up};
@@ -18,64 +18,65 @@ use orbweave_net::traversal::{self, JoinError};
 use orbweave_trust::{Authority, Certificate, Genesis, SecretKey, Strict, Ticket};
 use std::net::SocketAddr;
 
-/// Joins the ticket's mesh, unless the directory is a member of it already, and runs.
+/// Joins the ticket's mesh, unless the state directory already belongs to it, and starts the node.
 pub async fn run(dir: StateDir, args: JoinArgs, flags: &NodeFlags) -> Result<(), Failure> {
     let JoinArgs { ticket, name, new_key, mut up } = args;
     dir.create()?;
     let lock = dir.lock()?;
     if let Ok(own) = membership::authority(&dir)? {
-        same_mesh(&dir, &own, ticket.mesh)?;
+        ensure_same_mesh(&dir, &own, ticket.mesh)?;
     }
-    let lack = if new_key { None } else { membership::mend(&dir)? };
-    if lack.is_none() && !new_key {
+    let missing = if new_key { None } else { membership::mend(&dir)? };
+    if missing.is_none() && !new_key {
         output::note(
-            "this node is a member of that mesh already, and keeps its name; the ticket was not used",
+            "this node is already a member of that mesh, and keeps its name; the ticket was not used",
         );
     } else {
-        still_good(&ticket)?;
-        first_known(&dir, &up, flags)?;
+        ensure_not_expired(&ticket)?;
+        ensure_not_scheduled(&dir, &up, flags)?;
         if std::mem::take(&mut up.fresh_store) {
-            repair::put_store_aside(&dir)?;
+            repair::move_database_aside(&dir)?;
         }
-        // A ticket that is used for a node which then cannot start is lost, and the name is set.
-        let becomes_another = new_key || is_lost(&dir, lack.as_ref())?;
-        up::can_start_with(&dir, &up, flags, becomes_another)?;
-        // Kept before it is shown: whoever comes again with the same key uses the ticket once.
-        let node = dir.key_or_new(if becomes_another { KeyFile::NextNode } else { KeyFile::Node })?;
+        // Check that the node can start before using the ticket, which would be spent and would fix the
+        // node's name.
+        let needs_new_key = new_key || is_key_lost(&dir, missing.as_ref())?;
+        up::can_start_with(&dir, &up, flags, needs_new_key)?;
+        // Persist the key before sending it, so that a retry with the same key uses the ticket only once.
+        let node = dir.key_or_new(if needs_new_key { KeyFile::NextNode } else { KeyFile::Node })?;
         let name = name.unwrap_or_else(|| membership::node_name(node.node_id()));
-        let old = match lack {
+        let old_certificate = match missing {
             Some(Lack::Mesh | Lack::Genesis(_)) => membership::left_over(&dir, ticket.mesh, &node),
             _ => None,
         };
-        let peers = Settings::remembered(&dir)?.told(&up.node, flags).peers.unwrap_or_default();
-        let addresses = addresses(&ticket, &peers).await;
-        let answer = admitted(&node, &ticket, &addresses, old, name.as_str()).await;
-        let answer = answer.map_err(|error| join_failure::explain(&ticket, &error))?;
-        let joined = verify(&ticket, node.node_id(), &answer.response)?;
-        if becomes_another {
-            if let Some(folder) = rekey::set_aside(&dir)? {
-                output::note(&format!("what belonged to the former node is in {}", folder.display()));
+        let peers = Settings::load(&dir)?.with_overrides(&up.node, flags).peers.unwrap_or_default();
+        let addresses = resolve_addresses(&ticket, &peers).await;
+        let response = request_admission(&node, &ticket, &addresses, old_certificate, name.as_str()).await;
+        let response = response.map_err(|error| join_failure::explain(&ticket, &error))?;
+        let joined = verify(&ticket, node.node_id(), &response.response)?;
+        if needs_new_key {
+            if let Some(archive_dir) = rekey::archive_identity(&dir)? {
+                output::note(&format!("the former node's state was moved to {}", archive_dir.display()));
             }
-            rekey::take_next_key(&dir)?;
+            rekey::promote_next_key(&dir)?;
         }
-        keep(&dir, &ticket, answer.relay.as_ref(), &joined)?;
+        save_credentials(&dir, &ticket, response.relay.as_ref(), &joined)?;
     }
-    // The process that runs the node takes it for itself.
+    // The process that runs the node acquires the lock itself.
     drop(lock);
     if up.detach { daemon::run(&dir, &up, flags).await } else { up::foreground_with(dir, up, flags).await }
 }
 
-/// Whether the node's key is gone for good, or was on its way to be replaced when the power went.
-fn is_lost(dir: &StateDir, lack: Option<&Lack>) -> Result<bool, Failure> {
-    match lack {
+/// Returns whether the node's key is permanently lost, or its replacement was interrupted by a power failure.
+fn is_key_lost(dir: &StateDir, missing: Option<&Lack>) -> Result<bool, Failure> {
+    match missing {
         Some(Lack::Key(_)) => Ok(true),
         Some(Lack::Mesh) => Ok(dir.has(&dir.key(KeyFile::NextNode))? && !dir.has(&dir.key(KeyFile::Node))?),
         _ => Ok(false),
     }
 }
 
-/// The addresses to try. A name that does not resolve is reported and skipped.
-async fn addresses(ticket: &Ticket, peers: &[PeerArg]) -> Vec<SocketAddr> {
+/// Returns the addresses to try. A name that does not resolve is reported and skipped.
+async fn resolve_addresses(ticket: &Ticket, peers: &[PeerArg]) -> Vec<SocketAddr> {
     let results = join_all(peers.iter().map(|peer| resolve(&peer.address))).await;
     let mut resolved = Vec::new();
     for (peer, result) in peers.iter().zip(results) {
@@ -84,16 +85,17 @@ async fn addresses(ticket: &Ticket, peers: &[PeerArg]) -> Vec<SocketAddr> {
             Err(error) => output::warn(&format!("--peer: cannot resolve {}: {error}", peer.address)),
         }
     }
-    in_order(ticket, &resolved)
+    order_addresses(ticket, &resolved)
 }
 
-/// The issuer's `--peer` addresses, the ticket's, then those of other peers, which may relay the request.
-fn in_order(ticket: &Ticket, peers: &[(NodeId, SocketAddr)]) -> Vec<SocketAddr> {
-    let of = |is_issuer: bool| {
+/// Orders the addresses: the issuer's from `--peer`, then the ticket's, then those of other peers, which may
+/// relay the request.
+fn order_addresses(ticket: &Ticket, peers: &[(NodeId, SocketAddr)]) -> Vec<SocketAddr> {
+    let peer_addresses = |is_issuer: bool| {
         peers.iter().filter(move |(node, _)| (*node == ticket.issuer) == is_issuer).map(|(_, at)| *at)
     };
     let mut addresses = Vec::new();
-    for address in of(true).chain(ticket.addresses.iter().copied()).chain(of(false)) {
+    for address in peer_addresses(true).chain(ticket.addresses.iter().copied()).chain(peer_addresses(false)) {
         if !addresses.contains(&address) {
             addresses.push(address);
         }
@@ -101,121 +103,130 @@ fn in_order(ticket: &Ticket, peers: &[(NodeId, SocketAddr)]) -> Vec<SocketAddr> 
     addresses
 }
 
-/// Shows a certificate that is left, so that the node keeps its name, and the ticket where
-/// there is none or it is not taken.
-async fn admitted(
+/// Requests admission with the old certificate, so that the node keeps its name. Falls back to the ticket if
+/// there is no certificate or it is rejected.
+async fn request_admission(
     node: &SecretKey,
     ticket: &Ticket,
     addresses: &[SocketAddr],
-    old: Option<Vec<u8>>,
+    old_certificate: Option<Vec<u8>>,
     name: &str,
 ) -> Result<traversal::Joined, JoinError> {
-    if let Some(old) = old {
-        match ask(node, ticket, addresses, JoinRequest::renewal(old)).await {
+    if let Some(old_certificate) = old_certificate {
+        match send_join_request(node, ticket, addresses, JoinRequest::renewal(old_certificate)).await {
             Err(JoinError::Failed(_)) => {}
             result => return result,
         }
     }
-    ask(node, ticket, addresses, JoinRequest::with_token(ticket.token, name)).await
+    send_join_request(node, ticket, addresses, JoinRequest::with_token(ticket.token, name)).await
 }
 
-/// A node on scheduled links waits to be called, by members that know its record: first it
-/// has to be known.
-fn first_known(dir: &StateDir, up: &UpArgs, flags: &NodeFlags) -> Result<(), Failure> {
-    let told = Settings::remembered(dir)?.told(&up.node, flags);
-    let plan = told.contacts.as_deref().map(contacts::read).transpose().map_err(Failure::new)?;
+/// Rejects a join with scheduled links. Such a node waits to be dialled by members that have its record, so
+/// it must first join without a contact plan.
+fn ensure_not_scheduled(dir: &StateDir, up: &UpArgs, flags: &NodeFlags) -> Result<(), Failure> {
+    let settings = Settings::load(dir)?.with_overrides(&up.node, flags);
+    let plan = settings.contacts.as_deref().map(contacts::read).transpose().map_err(Failure::new)?;
     if plan.is_some_and(|plan| plan.is_scheduled()) {
-        return Err(Failure::new("a node with an orbit or passes is called by those that know it, and nobody does yet")
-            .fix("join without --contacts (and with --forget contacts, if an earlier start was told them); when the others list the node, start it again with `orbweave up --contacts FILE`"));
+        return Err(Failure::new(
+            "cannot join with an orbit or passes: such a node is dialled by the members that know it, and \
+             none does yet",
+        )
+        .fix(
+            "join without --contacts (and with --forget contacts, if an earlier start saved that flag); \
+                 once the other nodes list this node, restart it with `orbweave up --contacts FILE`",
+        ));
     }
     Ok(())
 }
 
-fn same_mesh(dir: &StateDir, own: &Authority, mesh: MeshId) -> Result<(), Failure> {
+fn ensure_same_mesh(dir: &StateDir, own: &Authority, mesh: MeshId) -> Result<(), Failure> {
     if own.mesh() == mesh {
         return Ok(());
     }
     Err(Failure::new(format!(
-        "{} belongs to the mesh {} ({}), and the ticket is for another one ({})",
+        "{} belongs to the mesh {} ({}), but the ticket is for a different mesh ({})",
         dir.path().display(),
         own.genesis().name,
         own.mesh().short(),
         mesh.short()
     ))
-    .fix("give another --dir for another node"))
+    .fix("pass another --dir to create a second node"))
 }
 
-fn still_good(ticket: &Ticket) -> Result<(), Failure> {
+fn ensure_not_expired(ticket: &Ticket) -> Result<(), Failure> {
     if ticket.expires > Wall(output::now_ms()) {
         return Ok(());
     }
-    let over = output::moment(ticket.expires.0);
-    Err(Failure::new(format!("the ticket was good until {over} UTC"))
-        .fix("make another one with `orbweave ticket create` on a member"))
+    let expiry = output::moment(ticket.expires.0);
+    Err(Failure::new(format!("the ticket expired at {expiry} UTC"))
+        .fix("create a new one with `orbweave ticket create` on a member"))
 }
 
-async fn ask(
+async fn send_join_request(
     node: &SecretKey,
     ticket: &Ticket,
     addresses: &[SocketAddr],
     request: JoinRequest,
 ) -> Result<traversal::Joined, JoinError> {
     let mesh = ticket.mesh;
-    // The link has proved that it is the node which the ticket names; here it says of which mesh.
+    // The link has already authenticated the ticket's issuer. Its hello identifies its mesh.
     let check = move |hello: &[u8]| match mesh_of_hello(hello) {
         Ok(found) if found == mesh => Ok(()),
-        Ok(found) => {
-            Err(format!("it belongs to the mesh {}, not to the ticket's ({})", found.short(), mesh.short()))
-        }
+        Ok(found) => Err(format!(
+            "it belongs to the mesh {}, not to the ticket's mesh ({})",
+            found.short(),
+            mesh.short()
+        )),
         Err(error) => Err(error.to_string()),
     };
     traversal::join(node, ticket.issuer, addresses, Hash::of(&ticket.token), check, request.encode()).await
 }
 
-/// What makes a node a member, verified.
-struct Joined {
+/// The verified credentials that make a node a member.
+struct Credentials {
     genesis: Vec<u8>,
     certificate: Vec<u8>,
     name: String,
 }
 
-/// Verifies the answer as if a stranger had sent it.
-fn verify(ticket: &Ticket, node: NodeId, answer: &[u8]) -> Result<Joined, Failure> {
-    let wrong = |e: String| {
-        Failure::new(format!("node {} answered with what is not right: {e}", ticket.issuer.short()))
+/// Verifies the join response, treating it as untrusted.
+fn verify(ticket: &Ticket, node: NodeId, response: &[u8]) -> Result<Credentials, Failure> {
+    let invalid = |e: String| {
+        Failure::new(format!("node {} sent an invalid join response: {e}", ticket.issuer.short()))
     };
     let JoinResponse { genesis, certificate, documents } =
-        JoinResponse::decode(answer).map_err(|e| wrong(e.to_string()))?;
+        JoinResponse::decode(response).map_err(|e| invalid(e.to_string()))?;
     let (mesh, document) =
-        Genesis::verify(&genesis, Some(ticket.mesh), &Strict).map_err(|e| wrong(e.to_string()))?;
+        Genesis::verify(&genesis, Some(ticket.mesh), &Strict).map_err(|e| invalid(e.to_string()))?;
     let mut authority = Authority::new(mesh, document);
     for document in &documents {
-        authority.apply(document, &Strict).map_err(|e| wrong(e.to_string()))?;
+        authority.apply(document, &Strict).map_err(|e| invalid(e.to_string()))?;
     }
     let certified = Certificate::verify(&certificate, &authority, Wall(output::now_ms()), &Strict);
-    let certified = certified.map_err(|e| wrong(e.to_string()))?;
+    let certified = certified.map_err(|e| invalid(e.to_string()))?;
     if certified.node != node {
-        return Err(wrong("the certificate is for another node".to_owned()));
+        return Err(invalid("the certificate is for another node".to_owned()));
     }
-    Ok(Joined { genesis, certificate, name: certified.name })
+    Ok(Credentials { genesis, certificate, name: certified.name })
 }
 
-fn keep(
+fn save_credentials(
     dir: &StateDir,
     ticket: &Ticket,
     relay: Option<&PeerAddress>,
-    joined: &Joined,
+    joined: &Credentials,
 ) -> Result<(), Failure> {
-    // The ticket does not say which of its addresses are those of relays.
-    let of_relay = relay.map_or(&[][..], |relay| &relay.addresses);
-    let of_issuer = ticket.addresses.iter().filter(|address| !of_relay.contains(address));
-    let mut peers: String = of_issuer.map(|address| format!("{}@{address}\n", ticket.issuer)).collect();
+    // The ticket does not specify which of its addresses belong to relays.
+    let relay_addresses = relay.map_or(&[][..], |relay| &relay.addresses);
+    let issuer_addresses = ticket.addresses.iter().filter(|address| !relay_addresses.contains(address));
+    let mut peers: String =
+        issuer_addresses.map(|address| format!("{}@{address}\n", ticket.issuer)).collect();
     if let Some(PeerAddress { node, addresses }) = relay {
         peers.extend(addresses.iter().map(|address| format!("{node}@{address}\n")));
     }
     dir.write(&dir.peers(), peers.as_bytes())?;
     dir.write(&dir.certificate(), &joined.certificate)?;
-    // Last, since it is what makes the directory a member's.
+    // Write the genesis document last, because it marks the directory as a member's.
     dir.write(&dir.genesis(), &joined.genesis)?;
     output::note(&format!("joined as {}", joined.name));
     Ok(())
@@ -238,6 +249,6 @@ mod tests {
             uses: 1,
         };
         let peers = [(other, at(200)), (issuer, at(100))];
-        assert_eq!(in_order(&ticket(vec![at(1), at(100)]), &peers), [at(100), at(1), at(200)]);
+        assert_eq!(order_addresses(&ticket(vec![at(1), at(100)]), &peers), [at(100), at(1), at(200)]);
     }
 }

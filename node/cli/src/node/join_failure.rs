@@ -9,7 +9,7 @@ use orbweave_trust::Ticket;
 /// The port that restrictive firewalls and proxies usually allow.
 const HTTPS_PORT: u16 = 443;
 
-/// The error as the user reads it.
+/// Converts a join error into a message and a fix for the user.
 pub fn explain(ticket: &Ticket, error: &JoinError) -> Failure {
     let issuer = ticket.issuer.short();
     let attempts = match error {
@@ -19,7 +19,7 @@ pub fn explain(ticket: &Ticket, error: &JoinError) -> Failure {
                 "cannot join through node {issuer}: {}",
                 printable(&error.to_string())
             ))
-            .fix("if the ticket is used up or has expired, make another one with `orbweave ticket create`");
+            .fix("if the ticket is used up or has expired, create a new one with `orbweave ticket create`");
         }
     };
     let mut text = format!("cannot join: node {issuer}, which made the ticket, was not reached");
@@ -32,7 +32,7 @@ pub fn explain(ticket: &Ticket, error: &JoinError) -> Failure {
     Failure::new(format!("{text}\n  likely cause: {cause}")).fix(fix)
 }
 
-/// The most specific cause that fits, and its fix.
+/// Returns the most specific cause that fits the attempts, and its fix.
 fn diagnose(ticket: &Ticket, attempts: &[Attempt]) -> (String, String) {
     use traversal::Failure::{NoRoute, OtherNode, Refused};
     let peer = format!("--peer {}@HOST:PORT", ticket.issuer);
@@ -41,7 +41,7 @@ fn diagnose(ticket: &Ticket, attempts: &[Attempt]) -> (String, String) {
          --advertise HOST[:PORT] and make a new ticket"
     );
     let is_running = "check with `orbweave status` there that the node runs";
-    // Loopback is in every ticket, and says something about the issuer only if there is nothing else.
+    // Every ticket has a loopback address, so it is relevant only if there is no other.
     let mut relevant: Vec<&Attempt> = attempts.iter().filter(|a| !a.address.ip().is_loopback()).collect();
     let is_loopback_only = relevant.is_empty();
     if is_loopback_only {
@@ -109,7 +109,7 @@ fn diagnose(ticket: &Ticket, attempts: &[Attempt]) -> (String, String) {
     ("a firewall drops both UDP and TCP, the address is wrong, or the node's machine is down".to_owned(), fix)
 }
 
-/// The proxy failure and its fix, if an attempt failed at the proxy.
+/// Returns the proxy failure and its fix, if an attempt failed at the proxy.
 fn diagnose_proxy(attempts: &[&Attempt], peer: &str) -> Option<(&'static str, String)> {
     let errors = attempts.iter().filter_map(|attempt| match &attempt.tcp {
         traversal::Failure::Proxy { cause, .. } => Some((attempt.address.port(), cause)),
@@ -160,7 +160,7 @@ mod tests {
         Proxy { proxy: "http://proxy.example/".to_owned(), cause }
     }
 
-    /// The message and the fix, after UDP timed out everywhere and TCP failed as given.
+    /// Returns the message and fix for attempts in which UDP timed out and TCP failed as given.
     fn explained(tcp: Vec<(&str, traversal::Failure)>) -> String {
         let attempt =
             |(address, tcp): (&str, _)| Attempt { address: address.parse().unwrap(), udp: Timeout, tcp };

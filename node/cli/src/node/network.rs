@@ -7,13 +7,16 @@ use orbweave_host::driver::network::{NetworkOptions, listen_tcp};
 use std::io::ErrorKind;
 use std::net::SocketAddr;
 
-/// Half of a node record's addresses, which leaves space for those that the node finds itself.
+/// Maximum number of advertised addresses. It is half of a node record's limit, which leaves space for
+/// addresses that the node discovers itself.
 const ADVERTISED_MAX: usize = 8;
 
-/// Also checks that the fallback port can be opened.
+/// Builds the driver's network options from the settings, and checks that the fallback port can be opened.
 pub fn options(settings: &Settings, up: &UpOptions) -> Result<NetworkOptions, Failure> {
     let mut options = NetworkOptions::default();
-    for address in settings.advertise.iter().flatten().map(|address| address.or_port(up.mesh().port())) {
+    for address in
+        settings.advertise.iter().flatten().map(|address| address.with_default_port(up.mesh().port()))
+    {
         if !options.advertise.contains(&address) {
             options.advertise.push(address);
         }
@@ -21,7 +24,7 @@ pub fn options(settings: &Settings, up: &UpOptions) -> Result<NetworkOptions, Fa
     if options.advertise.len() > ADVERTISED_MAX {
         let given = options.advertise.len();
         return Err(Failure::new(format!(
-            "{given} advertised addresses are more than the {ADVERTISED_MAX} allowed"
+            "{given} advertised addresses exceed the limit of {ADVERTISED_MAX}"
         ))
         .fix("advertise a DNS name that has several addresses"));
     }

@@ -1,15 +1,15 @@
-//! `join --new-key`: the node becomes another one. What made it the former one is moved into a
-//! folder of its own, and nothing is deleted.
+//! `join --new-key`: gives the node a new identity. The files of the former identity move to a separate
+//! directory, and nothing is deleted.
 
 use orbweave_dir::{KeyFile, StateDir, StateDirError, io_error};
 use std::fs;
 use std::path::PathBuf;
 
-/// Moves the identity, and what the node knew and gave out as such, aside. Settings, components
-/// and the keys of people (root, admission, publisher, operator) stay. The folder, if there was
-/// anything to move.
-pub fn set_aside(dir: &StateDir) -> Result<Option<PathBuf>, StateDirError> {
-    // The key last: until then the folder can be named after it again.
+/// Moves the node's identity, and the state and credentials tied to it, to a new directory. Settings,
+/// components and the root, admission, publisher and operator keys stay. Returns the directory, or `None` if
+/// there was nothing to move.
+pub fn archive_identity(dir: &StateDir) -> Result<Option<PathBuf>, StateDirError> {
+    // Move the key last, so that a retry can still name the directory after it.
     let files = [
         dir.database(),
         dir.genesis(),
@@ -20,31 +20,31 @@ pub fn set_aside(dir: &StateDir) -> Result<Option<PathBuf>, StateDirError> {
         dir.token(),
         dir.key(KeyFile::Node),
     ];
-    let there: Vec<_> = files.into_iter().filter(|file| file.exists()).collect();
-    if there.is_empty() {
+    let existing: Vec<_> = files.into_iter().filter(|file| file.exists()).collect();
+    if existing.is_empty() {
         return Ok(None);
     }
     let name = dir.read_key(KeyFile::Node).map_or_else(|_| "unknown".to_owned(), |key| key.node_id().short());
-    let folder = free(dir, &name);
-    fs::create_dir(&folder).map_err(io_error("make", &folder))?;
-    for file in there {
+    let archive_dir = unused_archive_dir(dir, &name);
+    fs::create_dir(&archive_dir).map_err(io_error("create", &archive_dir))?;
+    for file in existing {
         let Some(name) = file.file_name() else { continue };
-        fs::rename(&file, folder.join(name)).map_err(io_error("move", &file))?;
+        fs::rename(&file, archive_dir.join(name)).map_err(io_error("move", &file))?;
     }
-    Ok(Some(folder))
+    Ok(Some(archive_dir))
 }
 
-/// The key that the mesh has let in becomes the node's own.
-pub fn take_next_key(dir: &StateDir) -> Result<(), StateDirError> {
+/// Makes the newly admitted key the node's key.
+pub fn promote_next_key(dir: &StateDir) -> Result<(), StateDirError> {
     let next = dir.key(KeyFile::NextNode);
     fs::rename(&next, dir.key(KeyFile::Node)).map_err(io_error("move", &next))
 }
 
-/// A folder that is not there yet: one key may be put aside more than once.
-fn free(dir: &StateDir, name: &str) -> PathBuf {
+/// Returns a directory path that does not exist yet. The same key may be archived more than once.
+fn unused_archive_dir(dir: &StateDir, name: &str) -> PathBuf {
     let first = dir.path().join(format!("former-{name}"));
     let more = (2_u32..).map(|n| dir.path().join(format!("former-{name}-{n}")));
-    std::iter::once(first.clone()).chain(more).find(|folder| !folder.exists()).unwrap_or(first)
+    std::iter::once(first.clone()).chain(more).find(|archive_dir| !archive_dir.exists()).unwrap_or(first)
 }
 
 #[cfg(test)]
@@ -55,21 +55,26 @@ mod tests {
     fn the_identity_is_moved_aside_and_the_rest_stays() {
         let temp = tempfile::tempdir().unwrap();
         let dir = StateDir::locate(Some(temp.path().to_owned())).unwrap();
-        assert_eq!(set_aside(&dir).unwrap(), None, "there is nothing to move");
+        assert_eq!(archive_identity(&dir).unwrap(), None, "there is nothing to move");
         let former = dir.create_key(KeyFile::Node).unwrap().node_id();
         dir.create_key(KeyFile::Admission).unwrap();
         for file in [dir.certificate(), dir.genesis(), dir.database(), dir.settings()] {
             dir.write(&file, b"x").unwrap();
         }
         let next = dir.create_key(KeyFile::NextNode).unwrap().node_id();
-        let folder = set_aside(&dir).unwrap().unwrap();
-        assert_eq!(folder, dir.path().join(format!("former-{}", former.short())));
-        take_next_key(&dir).unwrap();
+        let archive_dir = archive_identity(&dir).unwrap().unwrap();
+        assert_eq!(archive_dir, dir.path().join(format!("former-{}", former.short())));
+        promote_next_key(&dir).unwrap();
         assert_eq!(dir.read_key(KeyFile::Node).unwrap().node_id(), next);
-        let mut left: Vec<_> = fs::read_dir(dir.path()).unwrap().map(|e| e.unwrap().file_name()).collect();
-        left.sort();
-        let folder = folder.file_name().unwrap();
-        assert_eq!(left, ["admission.key", folder.to_str().unwrap(), "node.key", "node.yaml"]);
-        assert_ne!(free(&dir, &former.short()).file_name(), Some(folder), "nothing is written over");
+        let mut remaining: Vec<_> =
+            fs::read_dir(dir.path()).unwrap().map(|e| e.unwrap().file_name()).collect();
+        remaining.sort();
+        let archive_dir = archive_dir.file_name().unwrap();
+        assert_eq!(remaining, ["admission.key", archive_dir.to_str().unwrap(), "node.key", "node.yaml"]);
+        assert_ne!(
+            unused_archive_dir(&dir, &former.short()).file_name(),
+            Some(archive_dir),
+            "nothing is overwritten"
+        );
     }
 }

@@ -1,5 +1,4 @@
-//! What to do about a node that did not come up: each damage of the state directory with the
-//! way out of it.
+//! Adds fixes to the errors of a node that failed to start, especially for damage to the state directory.
 
 use crate::output;
 use orbweave_core::StartError;
@@ -13,55 +12,61 @@ use redb::{Database, DatabaseError};
 use std::fs::{self, OpenOptions};
 use std::path::Path;
 
-/// What the driver says, with the way out where the state directory is to blame.
-pub fn of(dir: &StateDir, error: DriverError) -> Failure {
+/// Converts a driver error to a failure, with a fix if the state directory is the cause.
+pub fn explain_driver_error(dir: &StateDir, error: DriverError) -> Failure {
     let failure = Failure::new(&error);
     match &error {
-        DriverError::Storage(error) => of_store(dir, error),
-        DriverError::Twin(_) => failure
-            .fix("give this one a key of its own: make a ticket on a member (`orbweave ticket create`), then `orbweave join TICKET --new-key --name NAME -d` here"),
+        DriverError::Storage(error) => explain_storage_error(dir, error),
+        DriverError::Twin(_) => failure.fix(
+            "give this node its own key: create a ticket on a member (`orbweave ticket create`), then \
+                 run `orbweave join TICKET --new-key --name NAME -d` here",
+        ),
         DriverError::Start(StartError::Own(_)) => failure.fix(FRESH_STORE),
-        DriverError::Start(StartError::Certificate(CertificateError::Revoked { .. })) => {
-            failure.fix("join as a new node with the same settings: `orbweave join TICKET --new-key --name NAME -d`")
-        }
+        DriverError::Start(StartError::Certificate(CertificateError::Revoked { .. })) => failure.fix(
+            "join as a new node with the same settings: `orbweave join TICKET --new-key --name NAME -d`",
+        ),
         DriverError::Net(NetError::Blobs(_)) if is_damaged(&dir.blobs().join("blobs.db")) => {
             let blobs = dir.blobs().display().to_string();
             failure.fix(format!(
-                "move the folder away: mv {blobs} {blobs}.damaged; the node fetches components anew from \
-                 others, and what no other node has is deployed again"
+                "move the directory aside: mv {blobs} {blobs}.damaged; the node then fetches components \
+                 from other nodes, and any that no other node has must be deployed again"
             ))
         }
         _ => failure,
     }
 }
 
-/// What to do about a store that cannot be used.
-pub fn of_store(dir: &StateDir, error: &StorageError) -> Failure {
+/// Converts an error from opening the node's database to a failure, with a fix if one is known.
+pub fn explain_storage_error(dir: &StateDir, error: &StorageError) -> Failure {
     let (path, failure) = (dir.database(), Failure::new(error));
     match OpenOptions::new().read(true).write(true).open(&path) {
         Err(e) if e.kind() == std::io::ErrorKind::PermissionDenied => io_error("open", &path)(e).into(),
         Err(_) => failure,
-        Ok(_) if is_open_elsewhere(&path) => failure.fix(STILL_OPEN),
+        Ok(_) if is_open_elsewhere(&path) => failure.fix(STILL_OPEN_HINT),
         Ok(_) if is_damaged(&path) || is_corrupted(error) => failure.fix(FRESH_STORE),
         Ok(_) => failure,
     }
 }
 
-const STILL_OPEN: &str = "another node still runs there, though its lock was deleted: end that process first";
+const STILL_OPEN_HINT: &str = "another node is still running in this directory, although its lock file was deleted: stop that process \
+     first";
 
-/// Puts the store aside, so that the node begins with an empty one. The caller holds the lock.
-pub fn put_store_aside(dir: &StateDir) -> Result<(), Failure> {
+/// Renames the node's database, so that the node starts with an empty one. The caller must hold the lock.
+pub fn move_database_aside(dir: &StateDir) -> Result<(), Failure> {
     let path = dir.database();
     if !dir.has(&path)? {
         return Ok(());
     }
     if is_open_elsewhere(&path) {
-        return Err(Failure::new(format!("{} is in use", path.display())).fix(STILL_OPEN));
+        return Err(Failure::new(format!("{} is in use", path.display())).fix(STILL_OPEN_HINT));
     }
     let now = output::moment(output::now_ms()).replace(' ', "T").replace(':', "");
     let aside = dir.path().join(format!("state.redb.damaged-{now}"));
     fs::rename(&path, &aside).map_err(io_error("move", &path))?;
-    output::note(&format!("The store is now {}; delete it once nothing is missed", aside.display()));
+    output::note(&format!(
+        "The database was moved to {}; delete it once you are sure that no data is missing",
+        aside.display()
+    ));
     Ok(())
 }
 
@@ -69,8 +74,8 @@ fn is_open_elsewhere(path: &Path) -> bool {
     matches!(Database::open(path), Err(DatabaseError::DatabaseAlreadyOpen))
 }
 
-/// Whether the file itself is at fault. What the operating system refuses (no room, no right) is
-/// no damage.
+/// Returns whether the database file itself is damaged. Operating system errors, such as a full disk or a
+/// denied permission, do not count.
 fn is_damaged(path: &Path) -> bool {
     match Database::open(path) {
         Err(DatabaseError::Storage(redb::StorageError::Corrupted(_))) => true,
@@ -89,20 +94,21 @@ mod tests {
     use orbweave_host::driver::Storage;
 
     #[test]
-    fn a_store_that_is_none_is_put_aside_and_one_that_is_in_use_is_not() {
+    fn an_invalid_database_is_moved_aside_but_one_in_use_is_not() {
         let temp = tempfile::tempdir().unwrap();
         let dir = StateDir::locate(Some(temp.path().to_owned())).unwrap();
-        let advice = || of_store(&dir, &Storage::open(&dir.database()).err().unwrap()).to_string();
+        let advice =
+            || explain_storage_error(&dir, &Storage::open(&dir.database()).err().unwrap()).to_string();
         for content in [&b""[..], b"no store", &[0; 100_000]] {
             fs::write(dir.database(), content).unwrap();
             assert!(advice().contains("--fresh-store"), "{}", advice());
         }
-        put_store_aside(&dir).unwrap();
+        move_database_aside(&dir).unwrap();
         assert!(!dir.database().exists());
         let open = Storage::open(&dir.database()).unwrap();
-        assert!(advice().contains("end that process"), "{}", advice());
-        assert!(put_store_aside(&dir).unwrap_err().to_string().contains("is in use"));
+        assert!(advice().contains("stop that process"), "{}", advice());
+        assert!(move_database_aside(&dir).unwrap_err().to_string().contains("is in use"));
         drop(open);
-        put_store_aside(&dir).unwrap();
+        move_database_aside(&dir).unwrap();
     }
 }

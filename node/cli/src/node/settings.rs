@@ -1,6 +1,5 @@
-//! What `up` and `join` were told, remembered in `node.yaml` of the state directory: a
-//! restart without flags is the same node at the same place. A flag goes before what is
-//! remembered, and is remembered in its place once the node is up with it.
+//! The flags of `up` and `join`, saved in `node.yaml` in the state directory, so that a restart without flags
+//! has the same configuration. A flag overrides the saved value, and replaces it once the node has started.
 
 use crate::args::node::{INSTANCES_MAX, PORT_MAX, absolute};
 use crate::args::{
@@ -20,13 +19,11 @@ use std::fmt::Write;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
-const HEAD: &str = "\
-# What `orbweave up` and `orbweave join` were told. The next start uses it again; a flag
-# that is given then goes before it and is kept here. Change it while the node is down,
-# or let `orbweave up --forget NAME` take one away.
-";
+const FILE_HEADER: &str = "# The saved flags of `orbweave up` and `orbweave join`, which the next start uses again.\n# A flag on \
+     the command line overrides its value here, and is saved. Edit this file only\n# while the node is down, \
+     or remove a setting with `orbweave up --forget NAME`.\n";
 
-/// What is remembered. What is not there has its default.
+/// The saved node settings. A field that is `None` has its default.
 #[derive(Debug, Clone, Default, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub(crate) struct Settings {
@@ -42,7 +39,7 @@ pub(crate) struct Settings {
     /// The address to listen on.
     #[serde(deserialize_with = "field::parsed_option")]
     pub listen: Option<IpAddr>,
-    /// Nodes to ask first.
+    /// Peers to connect to first.
     #[serde(deserialize_with = "field::parsed_list")]
     pub peers: Option<Vec<PeerArg>>,
     /// Addresses at which other nodes reach this one.
@@ -50,7 +47,7 @@ pub(crate) struct Settings {
     pub advertise: Option<Vec<Advertised>>,
     /// Whether to relay for other members.
     pub relay: Option<bool>,
-    /// Bytes per second to relay for each peer at most.
+    /// Maximum relay rate per peer, in bytes per second.
     #[serde(deserialize_with = "field::parsed_option")]
     pub relay_limit: Option<RelayLimit>,
     /// An additional TCP port for peers that cannot use UDP.
@@ -58,64 +55,64 @@ pub(crate) struct Settings {
     pub fallback_port: Option<u16>,
     /// Whether to request a port mapping from the router.
     pub port_mapping: Option<bool>,
-    /// Whether to look for nodes on the local network.
+    /// Whether to discover nodes on the local network with mDNS.
     pub mdns: Option<bool>,
-    /// Whether to push news by gossip.
+    /// Whether to broadcast updates by gossip.
     pub gossip: Option<bool>,
-    /// Processor time to offer.
+    /// CPU available to workloads.
     #[serde(deserialize_with = "field::parsed_option")]
     pub cpu: Option<Cpu>,
-    /// Memory to offer.
+    /// Memory available to workloads.
     #[serde(deserialize_with = "memory")]
     pub memory: Option<Memory>,
-    /// Replicas to hold at most.
+    /// Maximum number of replicas on this node.
     #[serde(deserialize_with = "instances")]
     pub instances: Option<u32>,
-    /// Accelerators to offer.
+    /// Accelerators available to workloads.
     #[serde(deserialize_with = "field::parsed_option")]
     pub accelerators: Option<Cpu>,
-    /// Power to offer on average.
+    /// Average electrical power available to workloads.
     #[serde(deserialize_with = "field::parsed_option")]
     pub power: Option<Power>,
-    /// Interfaces, or packages of them, that no guest gets.
+    /// Interfaces, or whole packages, denied to all guests.
     #[serde(deserialize_with = "field::parsed_list")]
     pub denies: Option<Vec<InterfaceArg>>,
-    /// Where this node's contacts are written.
+    /// Path of this node's contact file.
     #[serde(deserialize_with = "field::parsed_option")]
     pub contacts: Option<PathBuf>,
-    /// What says how the emulated links are.
+    /// Path of the link emulation file.
     #[serde(deserialize_with = "field::parsed_option")]
     pub links: Option<PathBuf>,
-    /// Processor time that compiling one component may take.
+    /// CPU time limit for compiling one component.
     #[serde(deserialize_with = "field::parsed_option")]
     pub compile_time: Option<CompileTime>,
-    /// Memory that compiling one component may take.
+    /// Memory limit for compiling one component.
     #[serde(deserialize_with = "field::parsed_option")]
     pub compile_memory: Option<CompileMemory>,
-    /// Where compiled components are kept.
+    /// Cache directory for compiled components.
     #[serde(deserialize_with = "field::parsed_option")]
     pub cache: Option<PathBuf>,
-    /// The certificate of the HTTP ingress.
+    /// Path of the TLS certificate of the HTTP ingress.
     #[serde(deserialize_with = "field::parsed_option")]
     pub tls_cert: Option<PathBuf>,
-    /// Its key.
+    /// Path of the TLS certificate's private key.
     #[serde(deserialize_with = "field::parsed_option")]
     pub tls_key: Option<PathBuf>,
-    /// Proxies whose word about a client counts.
+    /// Proxies whose forwarding headers are trusted to identify the client.
     #[serde(deserialize_with = "field::parsed_list")]
     pub trusted_proxies: Option<Vec<IpRange>>,
     /// Private addresses that workloads may reach.
     #[serde(deserialize_with = "field::parsed_list")]
     pub allowed_networks: Option<Vec<IpRange>>,
-    /// Folders that workloads may use.
+    /// Directories that workloads may use.
     #[serde(deserialize_with = "field::parsed_list")]
     pub allowed_folders: Option<Vec<FolderArg>>,
-    /// What scratch folders of workloads may hold together.
+    /// Total size limit for the scratch directories of workloads.
     #[serde(deserialize_with = "memory")]
     pub scratch: Option<Memory>,
     /// Whether the admin API listens on loopback too.
     pub admin_tcp: Option<bool>,
-    /// How long a voter may be dead before it is replaced.
+    /// How long a voter may be down before it is replaced.
     #[serde(deserialize_with = "field::parsed_option")]
     pub replace_voters_after: Option<Delay>,
     /// How long unused components and job data stay on disk.
@@ -142,49 +139,49 @@ fn memory<'de, D: Deserializer<'de>>(d: D) -> Result<Option<Memory>, D::Error> {
 }
 
 impl Settings {
-    /// What is remembered in the directory. An error names the file, the line and the field.
-    pub fn remembered(dir: &StateDir) -> Result<Self, Failure> {
+    /// Loads the settings saved in the state directory. An error names the file, line and field.
+    pub fn load(dir: &StateDir) -> Result<Self, Failure> {
         let path = dir.settings();
         if !dir.has(&path)? {
             return Ok(Self::default());
         }
         let bytes = dir.read(&path)?;
         if is_blank(&bytes) {
-            if let Some(last) = Self::of_the_last_start(dir) {
+            if let Some(last) = Self::load_backup(dir) {
                 return Ok(last);
             }
-            // With no settings at all the node would open itself on all addresses.
+            // Do not fall back to the defaults, with which the node would listen on all addresses.
             let path = path.display();
             return Err(Failure::new(format!(
-                "{path} is empty, as a power cut leaves it: what this node was told (--listen, --port, --no-mdns, …) is lost"
+                "{path} is empty, as can happen after a power failure: this node's saved flags (--listen, \
+                 --port, --no-mdns, …) are lost"
             ))
-            .fix(format!("rm {path}, and give the flags again: orbweave up -d --listen IP --port PORT …")));
+            .fix(format!("rm {path}, and pass the flags again: orbweave up -d --listen IP --port PORT …")));
         }
         decode(&bytes).and_then(|text| Self::parse(&text)).map_err(|mut e| {
             e.file = Some(path);
-            Failure::new(e).fix("mend that line, or delete the file and give the flags again")
+            Failure::new(e).fix("correct that line, or delete the file and pass the flags again")
         })
     }
 
-    /// Whether the file was emptied, and what the node was told is taken from the copy of the last start.
-    pub fn are_taken_back(dir: &StateDir) -> bool {
-        dir.read(&dir.settings()).is_ok_and(|bytes| is_blank(&bytes))
-            && Self::of_the_last_start(dir).is_some()
+    /// Returns whether the settings file is empty, and the settings come from the backup of the last start.
+    pub fn are_restored_from_backup(dir: &StateDir) -> bool {
+        dir.read(&dir.settings()).is_ok_and(|bytes| is_blank(&bytes)) && Self::load_backup(dir).is_some()
     }
 
-    fn of_the_last_start(dir: &StateDir) -> Option<Self> {
+    fn load_backup(dir: &StateDir) -> Option<Self> {
         let bytes = dir.read(&dir.last_settings()).ok().filter(|bytes| !is_blank(bytes))?;
         Self::parse(&decode(&bytes).ok()?).ok()
     }
 
     fn parse(text: &str) -> Result<Self, ManifestError> {
-        let said = |line: &str| !line.trim().is_empty() && !line.trim_start().starts_with('#');
-        if text.lines().any(said) { parse_yaml(text) } else { Ok(Self::default()) }
+        let has_content = |line: &str| !line.trim().is_empty() && !line.trim_start().starts_with('#');
+        if text.lines().any(has_content) { parse_yaml(text) } else { Ok(Self::default()) }
     }
 
-    /// The same after these flags.
+    /// Returns these settings with the command line flags applied.
     #[must_use]
-    pub fn told(self, args: &NodeArgs, flags: &NodeFlags) -> Self {
+    pub fn with_overrides(self, args: &NodeArgs, flags: &NodeFlags) -> Self {
         self.with_args(args).with_flags(flags)
     }
 
@@ -203,7 +200,7 @@ impl Settings {
         let network = &flags.network;
         Self {
             advertise: Some(network.advertise.clone()).filter(|all| !all.is_empty()).or(self.advertise),
-            // A new limit overrides a remembered --no-relay.
+            // A new limit overrides a saved --no-relay.
             relay: network.no_relay.then_some(false).or(self.relay.filter(|_| network.relay_limit.is_none())),
             relay_limit: network.relay_limit.or(self.relay_limit),
             fallback_port: network.fallback_port.or(self.fallback_port),
@@ -215,7 +212,7 @@ impl Settings {
     }
 
     fn with_args(mut self, args: &NodeArgs) -> Self {
-        args.forget.iter().for_each(|what| self.forget(*what));
+        args.forget.iter().for_each(|flag_to_reset| self.forget(*flag_to_reset));
         let some = |flag: bool, value: bool| flag.then_some(value);
         let list = |given: bool| given.then_some(());
         Self {
@@ -254,8 +251,8 @@ impl Settings {
         }
     }
 
-    fn forget(&mut self, what: Forget) {
-        match what {
+    fn forget(&mut self, flag: Forget) {
+        match flag {
             Forget::Label => self.labels = None,
             Forget::Zone => self.zone = None,
             Forget::Port => self.port = None,
@@ -274,7 +271,7 @@ impl Settings {
             Forget::CompileTime => self.compile_time = None,
             Forget::CompileMemory => self.compile_memory = None,
             Forget::Cache => self.cache = None,
-            // A key alone is for nothing.
+            // The key is useless without its certificate.
             Forget::TlsCert => (self.tls_cert, self.tls_key) = (None, None),
             Forget::TlsKey => self.tls_key = None,
             Forget::TrustedProxy => self.trusted_proxies = None,
@@ -286,20 +283,20 @@ impl Settings {
         }
     }
 
-    /// Keeps it for the next start, unless it is what the file says already: a person may
-    /// have written there. A copy is kept beside it.
-    pub fn remember(&self, dir: &StateDir) -> Result<(), Failure> {
-        if Self::are_taken_back(dir) || Self::remembered(dir)? != *self {
+    /// Saves the settings for the next start, and a backup next to them. Leaves the file untouched if it
+    /// already has these settings, to preserve manual edits.
+    pub fn save(&self, dir: &StateDir) -> Result<(), Failure> {
+        if Self::are_restored_from_backup(dir) || Self::load(dir)? != *self {
             dir.write(&dir.settings(), self.to_yaml().as_bytes())?;
         }
-        if Self::of_the_last_start(dir).as_ref() != Some(self) {
+        if Self::load_backup(dir).as_ref() != Some(self) {
             dir.write(&dir.last_settings(), self.to_yaml().as_bytes())?;
         }
         Ok(())
     }
 
     fn to_yaml(&self) -> String {
-        let mut text = HEAD.to_owned();
+        let mut text = FILE_HEADER.to_owned();
         let mut line = |name: &str, value: Option<String>| {
             if let Some(value) = value {
                 let _ = writeln!(text, "{name}: {value}");
@@ -330,18 +327,18 @@ impl Settings {
         line("accelerators", self.accelerators.map(quoted));
         line("power", self.power.map(quoted));
         line("denies", self.denies.as_ref().map(|denies| list(denies.iter().map(quoted).collect())));
-        line("contacts", self.contacts.as_ref().map(|path| text_of(path)));
-        line("links", self.links.as_ref().map(|path| text_of(path)));
+        line("contacts", self.contacts.as_ref().map(|path| quote_path(path)));
+        line("links", self.links.as_ref().map(|path| quote_path(path)));
         line("compileTime", self.compile_time.map(quoted));
         line("compileMemory", self.compile_memory.map(quoted));
-        line("cache", self.cache.as_ref().map(|path| text_of(path)));
-        line("tlsCert", self.tls_cert.as_ref().map(|path| text_of(path)));
-        line("tlsKey", self.tls_key.as_ref().map(|path| text_of(path)));
+        line("cache", self.cache.as_ref().map(|path| quote_path(path)));
+        line("tlsCert", self.tls_cert.as_ref().map(|path| quote_path(path)));
+        line("tlsKey", self.tls_key.as_ref().map(|path| quote_path(path)));
         let ranges = |all: &Vec<IpRange>| list(all.iter().map(quoted).collect());
         line("trustedProxies", self.trusted_proxies.as_ref().map(ranges));
         line("allowedNetworks", self.allowed_networks.as_ref().map(ranges));
         let folders = |all: &Vec<FolderArg>| {
-            list(all.iter().map(|folder| text_of(Path::new(&folder.to_string()))).collect())
+            list(all.iter().map(|folder| quote_path(Path::new(&folder.to_string()))).collect())
         };
         line("allowedFolders", self.allowed_folders.as_ref().map(folders));
         line("scratch", self.scratch.map(quoted));
@@ -352,17 +349,18 @@ impl Settings {
     }
 }
 
-/// Whether nothing is left of a file: what is written here begins with a comment.
+/// Returns whether a file contains only zeros and whitespace. A file written by `save` always starts with a
+/// comment.
 fn is_blank(bytes: &[u8]) -> bool {
     bytes.iter().all(|byte| *byte == 0 || byte.is_ascii_whitespace())
 }
 
-/// Any text as YAML reads it back: a path may have a quote in it.
-fn text_of(path: &Path) -> String {
+/// Quotes a path for YAML, escaping any single quotes in it.
+fn quote_path(path: &Path) -> String {
     format!("'{}'", path.display().to_string().replace('\'', "''"))
 }
 
-/// As YAML reads it back; nothing that is written so has a quote in it.
+/// Wraps a value in double quotes for YAML. The value must not contain a quote.
 fn quoted(value: impl std::fmt::Display) -> String {
     format!("\"{value}\"")
 }
@@ -395,33 +393,41 @@ mod tests {
                        scratch: 10Gi\nadminTcp: true\nreplaceVotersAfter: 90s\nreclaimAfter: 2h\n";
 
     #[test]
-    fn what_is_written_is_read_back() {
+    fn settings_round_trip_through_yaml() {
         let all = Settings::parse(ALL).unwrap();
         assert_eq!((all.port, all.instances, all.mdns), (Some(9_000), Some(3), Some(false)));
-        assert_eq!(all.zone, Some("7.10".parse().unwrap()), "a zone is a text, even of digits");
+        assert_eq!(
+            all.zone,
+            Some("7.10".parse().unwrap()),
+            "a zone is a string, even if it looks like a number"
+        );
         assert_eq!(Settings::parse(&all.to_yaml()).unwrap(), all);
-        let nothing = Settings::default();
-        assert_eq!(Settings::parse(&nothing.to_yaml()).unwrap(), nothing);
+        let empty = Settings::default();
+        assert_eq!(Settings::parse(&empty.to_yaml()).unwrap(), empty);
     }
 
     #[test]
-    fn what_is_wrong_is_named_by_its_line_and_field() {
-        let said = |text: &str| Settings::parse(text).unwrap_err().to_string();
+    fn errors_name_the_line_and_field() {
+        let error_for = |text: &str| Settings::parse(text).unwrap_err().to_string();
         assert_eq!(
-            said("mdns: true\nport: 65533\n"),
+            error_for("mdns: true\nport: 65533\n"),
             "manifest:2:7: port: 65533 is out of bounds: 1 to 65532 are allowed"
         );
         assert!(
-            said("# note\nlabel: [a=b]\n").contains(":2:1: unknown field `label`; did you mean `labels`?")
+            error_for("# note\nlabel: [a=b]\n")
+                .contains(":2:1: unknown field `label`; did you mean `labels`?")
         );
-        assert!(said("labels: [tier]\n").starts_with("manifest:1:10: labels[0]: \"tier\" is no label"));
-        assert!(said("zone: \"a b\"\n").starts_with("manifest:1:7: zone: \"a b\" is no name of a zone"));
-        assert!(said("listen: here\n").starts_with("manifest:1:9: listen: "));
+        assert!(error_for("labels: [tier]\n").starts_with("manifest:1:10: labels[0]: \"tier\" is no label"));
         assert!(
-            said("denies: [sockets]\n").starts_with("manifest:1:10: denies[0]: \"sockets\" is no interface")
+            error_for("zone: \"a b\"\n").starts_with("manifest:1:7: zone: \"a b\" is not a valid zone name")
         );
-        assert!(said("compileTime: 10ms\n").ends_with("10ms is out of bounds: 1s to 1d are allowed"));
-        assert!(said("compileMemory: 2\n").ends_with("2 is out of bounds: 64Mi to 1Ti are allowed"));
-        assert!(said("instances: many\n").contains("must be a whole number from 0 to 65536"));
+        assert!(error_for("listen: here\n").starts_with("manifest:1:9: listen: "));
+        assert!(
+            error_for("denies: [sockets]\n")
+                .starts_with("manifest:1:10: denies[0]: \"sockets\" is not a valid interface")
+        );
+        assert!(error_for("compileTime: 10ms\n").ends_with("10ms is out of bounds: 1s to 1d are allowed"));
+        assert!(error_for("compileMemory: 2\n").ends_with("2 is out of bounds: 64Mi to 1Ti are allowed"));
+        assert!(error_for("instances: many\n").contains("must be a whole number from 0 to 65536"));
     }
 }

@@ -1,11 +1,11 @@
-//! How a command that failed is told.
+//! Reports a failed command to the user.
 
 use super::hints;
 use crate::output;
 use orbweave_failure::Failure;
 use std::process::ExitCode;
 
-/// Prints it and gives the exit code.
+/// Prints the error and its fix to standard error, and returns the exit code.
 pub fn report(failure: &Failure) -> ExitCode {
     if !failure.is_silent() {
         let colour = output::colour_on_stderr();
@@ -15,7 +15,7 @@ pub fn report(failure: &Failure) -> ExitCode {
             failure.message()
         ));
         if let Some(fix) = failure.way_out() {
-            let fix = hints::typed(fix);
+            let fix = hints::with_dir_flag(fix);
             output::note(&format!("  {} {fix}", output::paint(colour, output::Paint::Cyan, "fix:")));
         }
     }

@@ -1,13 +1,13 @@
-//! Advice as it can be typed: with the `--dir` that the command had, since another node may be the
-//! usual one here.
+//! Adds the user's `--dir` flag to suggested commands, so that they reach the same node and not the default
+//! one.
 
 use std::path::Path;
 use std::sync::OnceLock;
 
 static DIR: OnceLock<String> = OnceLock::new();
 
-/// What runs, stops or asks the node of this directory.
-const OF_A_NODE: [&str; 22] = [
+/// Subcommands that start, stop or query the node of a state directory.
+const NODE_COMMANDS: [&str; 22] = [
     "init",
     "up",
     "down",
@@ -32,21 +32,21 @@ const OF_A_NODE: [&str; 22] = [
     "voters",
 ];
 
-/// The command was given this directory by flag.
-pub fn is_for(dir: &Path) {
+/// Records the directory that was passed with `--dir`.
+pub fn set_dir(dir: &Path) {
     let word = dir.display().to_string();
     let is_plain = word.chars().all(|c| c.is_alphanumeric() || "/._-".contains(c));
     let _ = DIR.set(if is_plain { word } else { format!("'{}'", word.replace('\'', "'\\''")) });
 }
 
-/// The text with commands that reach the same node.
-pub fn typed(text: &str) -> String {
+/// Returns `text` with the recorded `--dir` flag, if any, added to the `orbweave` commands in it.
+pub fn with_dir_flag(text: &str) -> String {
     DIR.get().map_or_else(|| text.to_owned(), |dir| with_dir(text, dir))
 }
 
 fn with_dir(text: &str, dir: &str) -> String {
     const PROGRAM: &str = "orbweave ";
-    // What is to be done on another machine has another directory.
+    // A command to be run on another machine uses a different directory.
     if text.starts_with("on ") {
         return text.to_owned();
     }
@@ -54,9 +54,9 @@ fn with_dir(text: &str, dir: &str) -> String {
     let mut out = parts.next().unwrap_or_default().to_owned();
     for part in parts {
         let command = part.split(|c: char| !c.is_alphanumeric() && c != '-').next().unwrap_or_default();
-        let is_there = part.split_once('`').is_some_and(|(_, rest)| rest.starts_with(" there"));
+        let is_remote = part.split_once('`').is_some_and(|(_, rest)| rest.starts_with(" there"));
         out.push_str(PROGRAM);
-        if OF_A_NODE.contains(&command) && !is_there {
+        if NODE_COMMANDS.contains(&command) && !is_remote {
             out.push_str(&format!("--dir {dir} "));
         }
         out.push_str(part);
@@ -69,7 +69,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn commands_for_this_node_name_its_directory_and_others_do_not() {
+    fn dir_flag_is_added_only_to_commands_for_this_node() {
         let typed = |text| with_dir(text, "/b");
         assert_eq!(
             typed("orbweave down && orbweave up -d"),

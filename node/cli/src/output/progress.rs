@@ -4,10 +4,10 @@ use crate::output;
 use indicatif::ProgressBar;
 use std::time::{Duration, Instant};
 
-/// The least time between two lines off a terminal, and before the first.
+/// Minimum time between two progress lines, and before the first, when standard error is not a terminal.
 const LINE_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Dropping it clears the spinner.
+/// A progress indicator. Dropping it clears the spinner.
 pub struct Progress {
     spinner: ProgressBar,
     last_line: (Instant, String),

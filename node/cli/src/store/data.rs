@@ -10,7 +10,7 @@ use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 use orbweave_api::Client;
 use orbweave_dir::StateDir;
 use orbweave_failure::Failure;
-use remote::Remote;
+use remote::StoreClient;
 use serde::Serialize;
 use std::path::Path;
 
@@ -25,12 +25,12 @@ pub async fn run(client: &Client, _dir: &StateDir, command: DataCommand) -> Resu
 }
 
 impl OneStore {
-    async fn open<'a>(&self, client: &'a Client) -> Result<Remote<'a>, Failure> {
-        let mut stores = self.name.selected(client).await?;
+    async fn open<'a>(&self, client: &'a Client) -> Result<StoreClient<'a>, Failure> {
+        let mut stores = self.name.resolve(client).await?;
         stores.retain(|store| store.info.container || !self.container);
         if stores.windows(2).any(|pair| pair[0].info.name != pair[1].info.name) {
             return Err(Failure::new(format!("{} has several stores", self.name))
-                .fix(format!("name one of them: {}", remote::names(&stores))));
+                .fix(format!("name one of them: {}", remote::format_names(&stores))));
         }
         let store = stores.into_iter().min_by_key(|store| store.info.container);
         store.ok_or_else(|| Failure::new(format!("{} has no container", self.name)).fix("omit --container"))
@@ -52,10 +52,10 @@ async fn keys(client: &Client, args: KeysArgs) -> Result<(), Failure> {
                 text.push('\n');
             }
         }
-        output::say(&text)?;
+        output::print(&text)?;
         after = page.next.filter(|next| *next < prefix || next.starts_with(&prefix));
         if after.is_none() {
-            return if is_json { output::say(if is_first { "[]\n" } else { "\n]\n" }) } else { Ok(()) };
+            return if is_json { output::print(if is_first { "[]\n" } else { "\n]\n" }) } else { Ok(()) };
         }
     }
 }
@@ -75,14 +75,15 @@ fn printable(key: &str) -> String {
 
 async fn get(client: &Client, args: GetArgs) -> Result<(), Failure> {
     let store = args.store.open(client).await?;
-    let Some(mut value) = store.value(&args.key, remote::RETRY_FOR).await.map_err(|e| store.failure(e))?
+    let Some(mut value) =
+        store.value(&args.key, remote::RETRY_TIMEOUT).await.map_err(|e| store.failure(e))?
     else {
         let flag = if args.store.container { " --container" } else { "" };
         return Err(Failure::new(format!("{store} has no key {:?}", args.key))
             .fix(format!("see `orbweave store keys {store}{flag}`")));
     };
     while let Some(chunk) = value.next().await.map_err(|e| store.failure(e))? {
-        output::say_bytes(&chunk)?;
+        output::print_bytes(&chunk)?;
     }
     Ok(())
 }
@@ -115,7 +116,7 @@ struct Transferred {
 }
 
 impl Transferred {
-    fn new(store: &Remote, keys: u64, bytes: u64) -> Self {
+    fn new(store: &StoreClient, keys: u64, bytes: u64) -> Self {
         Self { store: store.to_string(), container: store.info.container, keys, bytes, skipped: None }
     }
 

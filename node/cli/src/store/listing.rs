@@ -21,7 +21,7 @@ pub async fn run(client: &Client, args: ListArgs) -> Result<(), Failure> {
     };
     groups.sort_by(|a, b| a.name.cmp(&b.name));
     if args.output.format == Format::Json {
-        return output::say_json(&groups);
+        return output::print_json(&groups);
     }
     if groups.is_empty() {
         output::note(
@@ -30,7 +30,7 @@ pub async fn run(client: &Client, args: ListArgs) -> Result<(), Failure> {
         return Ok(());
     }
     let header = ["OWNER", "STORE", "KIND", "KEYS", "SIZE", "FILL", "COPIES", "HEALTH", "VOTERS", "NOTE"];
-    output::say(&table(&header, groups.iter().flat_map(rows).collect()))?;
+    output::print(&table(&header, groups.iter().flat_map(rows).collect()))?;
     warn(&groups);
     Ok(())
 }
@@ -91,7 +91,7 @@ fn usage_cells(group: &GroupView, store: Option<&UsageView>) -> [Cell; 5] {
     ]
 }
 
-/// The colour of a health status.
+/// Returns the colour of a health status.
 pub fn paint(health: Health) -> Paint {
     match health {
         Health::Healthy => Paint::Green,
@@ -101,7 +101,7 @@ pub fn paint(health: Health) -> Paint {
 }
 
 fn problem_text(finding: &Finding) -> String {
-    let fix = finding.fix.as_deref().map(|fix| format!("\n  fix: {}", printable(&hints::typed(fix))));
+    let fix = finding.fix.as_deref().map(|fix| format!("\n  fix: {}", printable(&hints::with_dir_flag(fix))));
     format!("{}{}", printable(&finding.what), fix.unwrap_or_default())
 }
 
@@ -109,12 +109,12 @@ fn problem_text(finding: &Finding) -> String {
 /// only in tables.
 pub fn warn(groups: &[GroupView]) {
     let found = orbweave_host::doctor::sorted(stores::findings(groups));
-    for finding in found.iter().filter(|finding| crate::output::fails(finding)) {
+    for finding in found.iter().filter(|finding| crate::output::is_failure(finding)) {
         output::warn(&problem_text(finding));
     }
 }
 
-/// Whether a workload owns or uses the group's data.
+/// Returns whether a workload owns or uses the group's data.
 pub fn belongs_to(group: &GroupView, workload: &WorkloadName) -> bool {
     group.workload == *workload || group.users.contains(workload)
 }

@@ -1,11 +1,11 @@
 //! `store recover`: rebuilds a voter set that has lost its quorum from one surviving copy.
 
-use super::voters::as_voter;
+use super::voters::voter_from_nodes;
 use crate::args::store::RecoverArgs;
 use crate::client::interrupt::unless_interrupted;
-use crate::client::naming::no_workload;
+use crate::client::naming::workload_not_found;
 use crate::client::nodes::nodes_of_all_zones;
-use crate::client::workloads::{options_of, spec_of, submit_with};
+use crate::client::workloads::{fetch_options, fetch_spec, submit_with_options};
 use crate::output::progress::Progress;
 use crate::{output, signing};
 use orbweave_api::Client;
@@ -27,41 +27,45 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 pub(crate) async fn run(client: &Client, dir: &StateDir, args: RecoverArgs) -> Result<(), Failure> {
     let name = &args.name;
     let operator = signing::operator_key(dir, args.operator_key.as_deref())?;
-    let group = without_quorum(client, name).await?;
+    let group = require_lost_quorum(client, name).await?;
     let previous = live_previous_voters(client, &group).await?;
-    let survivor = survivor(&group, &previous, args.from.as_deref())?;
+    let survivor = select_survivor(&group, &previous, args.from.as_deref())?;
     output::warn(&warning(&group, survivor));
     if !args.yes {
         confirm(&group.name)?;
         // The voters may have returned while the prompt was waiting for input.
-        if without_quorum(client, name).await?.set != group.set {
-            return Err(Failure::new("the voters have changed meanwhile").fix("run the command again"));
+        if require_lost_quorum(client, name).await?.set != group.set {
+            return Err(Failure::new("the voters changed while waiting for the confirmation")
+                .fix("run the command again"));
         }
     }
-    let Some(known) = spec_of(client, name).await? else { return Err(no_workload(client, name).await) };
-    let mut options = options_of(client, name).await?;
-    let mut spec = WorkloadSpec { generation: known.generation + 1, ..known };
+    let Some(current) = fetch_spec(client, name).await? else {
+        return Err(workload_not_found(client, name).await);
+    };
+    let mut options = fetch_options(client, name).await?;
+    let mut spec = WorkloadSpec { generation: current.generation + 1, ..current };
     let voters = spec.exclusive.as_mut().or(options.stores.as_mut().map(|stores| &mut stores.voters));
-    let voters = voters.ok_or_else(|| no_voters(&group.name))?;
+    let voters = voters.ok_or_else(|| no_voters_error(&group.name))?;
     *voters = voters.restarted_with(vec![survivor.id]);
     let restart = voters.change();
     let status: Status = client.get("/v1/status").await?;
-    submit_with(client, &operator, status.mesh, name, (&spec, &options)).await?;
+    submit_with_options(client, &operator, status.mesh, name, (&spec, &options)).await?;
     let hint = || format!("the recovery continues: see `orbweave voters {}`", group.name);
-    unless_interrupted(until_serving(client, &group, restart, args.timeout), hint).await?;
-    output::say(&format!("Recovered {} from the copy on {}\n", group.name, survivor.name))?;
-    output::note("it grows back to three copies by itself once three nodes are in service");
+    unless_interrupted(wait_until_available(client, &group, restart, args.timeout), hint).await?;
+    output::print(&format!("Recovered {} from the copy on {}\n", group.name, survivor.name))?;
+    output::note("the number of copies returns to three automatically once three nodes are in service");
     Ok(())
 }
 
-fn no_voters(name: &str) -> Failure {
+fn no_voters_error(name: &str) -> Failure {
     Failure::new(format!("{name} has no voters, or this node is too old to recover them"))
         .fix("see `orbweave store ls`")
 }
 
-async fn without_quorum(client: &Client, name: &WorkloadName) -> Result<GroupView, Failure> {
-    let group =
-        GroupView::of(client, name).await?.ok_or_else(|| no_voters(&SharedName::display_owner(name)))?;
+async fn require_lost_quorum(client: &Client, name: &WorkloadName) -> Result<GroupView, Failure> {
+    let group = GroupView::fetch(client, name)
+        .await?
+        .ok_or_else(|| no_voters_error(&SharedName::display_owner(name)))?;
     if group.health != Health::Unavailable {
         let shown = &group.name;
         return Err(Failure::new(format!(
@@ -78,14 +82,14 @@ async fn without_quorum(client: &Client, name: &WorkloadName) -> Result<GroupVie
 /// Returns the live nodes that an unfinished voter change is removing. They keep their copies until the change
 /// completes.
 async fn live_previous_voters(client: &Client, group: &GroupView) -> Result<Vec<VoterView>, Failure> {
-    let exclusive = spec_of(client, &group.workload).await?.and_then(|spec| spec.exclusive);
-    let stores = options_of(client, &group.workload).await?.stores;
+    let exclusive = fetch_spec(client, &group.workload).await?.and_then(|spec| spec.exclusive);
+    let stores = fetch_options(client, &group.workload).await?.stores;
     let Some(voters) = exclusive.or(stores.map(|stores| stores.voters)) else { return Ok(Vec::new()) };
     let nodes = nodes_of_all_zones(client).await?;
     let mut previous = Vec::new();
     for node in voters.voters.iter().filter(|node| !voters.lenders().contains(node)) {
         let needed_by: Vec<WorkloadName> = client.get(&format!("/v1/nodes/{node}/needed-by")).await?;
-        let voter = as_voter(*node, &nodes);
+        let voter = voter_from_nodes(*node, &nodes);
         if voter.state == VoterState::Ready && needed_by.contains(&group.workload) {
             previous.push(voter);
         }
@@ -94,7 +98,7 @@ async fn live_previous_voters(client: &Client, group: &GroupView) -> Result<Vec<
 }
 
 /// Selects the voter to recover from: a ready voter or, if there is none, the previous voter that `from` names.
-fn survivor<'a>(
+fn select_survivor<'a>(
     group: &'a GroupView,
     previous: &'a [VoterView],
     from: Option<&str>,
@@ -159,7 +163,7 @@ fn confirm(name: &str) -> Result<(), Failure> {
     if typed.trim() == name { Ok(()) } else { Err(Failure::new("not confirmed: nothing was changed")) }
 }
 
-async fn until_serving(
+async fn wait_until_available(
     client: &Client,
     lost: &GroupView,
     restart: Change,
@@ -167,13 +171,13 @@ async fn until_serving(
 ) -> Result<(), Failure> {
     let (started, mut progress, shown) = (Instant::now(), Progress::new(), &lost.name);
     while started.elapsed() < timeout.0 {
-        let group = GroupView::of(client, &lost.workload).await?;
+        let group = GroupView::fetch(client, &lost.workload).await?;
         if group.is_some_and(|group| group.set.0 >= restart && group.health != Health::Unavailable) {
             return Ok(());
         }
-        progress.show(&format!("waiting until {shown} serves"));
+        progress.show(&format!("waiting for {shown} to become available"));
         tokio::time::sleep(POLL_INTERVAL).await;
     }
-    Err(Failure::new(format!("after {timeout}, {shown} does not serve yet"))
+    Err(Failure::new(format!("timed out after {timeout} waiting for {shown} to become available"))
         .fix(format!("the recovery continues: see `orbweave voters {shown}`")))
 }

@@ -1,10 +1,11 @@
-//! The voters of stores and exclusive work: the first choice at a deploy, and `orbweave voters`.
+//! Voters of stores and exclusive work: their initial selection during a deploy, and the `orbweave voters`
+//! command.
 
 mod change;
 
 use crate::args::{VotersArgs, VotersFlags};
-use crate::client::naming::no_workload;
-use crate::client::optional;
+use crate::client::get_optional;
+use crate::client::naming::workload_not_found;
 use crate::client::workloads::describe;
 use crate::output::{self, Format, Paint, cell, table};
 use orbweave_api::Client;
@@ -22,19 +23,22 @@ use orbweave_scheduler::rank;
 use serde::Serialize;
 use serde::de::IgnoredAny;
 
-/// The voters of exclusive work: the current ones, or for a new name three live nodes of this zone by rendezvous
-/// hashing, or one if there are fewer.
-pub async fn of(
+/// Returns the voters for an exclusive workload. An existing workload keeps its voters. A new one gets three
+/// live nodes of this zone by rendezvous hashing, or one if there are fewer than three.
+pub async fn choose_exclusive_voters(
     client: &Client,
     name: &WorkloadName,
     lease_ms: u64,
-    known: Option<&WorkloadSpec>,
+    existing: Option<&WorkloadSpec>,
 ) -> Result<Exclusive, Failure> {
-    if let Some(exclusive) = known.and_then(|known| known.exclusive.as_ref()) {
+    if let Some(exclusive) = existing.and_then(|existing| existing.exclusive.as_ref()) {
         return Ok(Exclusive { lease_ms, ..exclusive.clone() });
     }
-    if known.is_some() {
-        let why = format!("{name} was not exclusive, and some of it may still run, also when it was deleted");
+    if existing.is_some() {
+        let why = format!(
+            "{name} was deployed as non-exclusive, and its replicas may still be running, even if it was \
+             deleted"
+        );
         return Err(Failure::new(why).fix("choose another name"));
     }
     let nodes: Vec<NodeView> = client.get("/v1/nodes").await?;
@@ -42,34 +46,35 @@ pub async fn of(
     let count = if all.len() < COPIES { 1 } else { COPIES };
     if count < COPIES {
         output::note(&format!(
-            "{name} has one voter, and stops if that node is lost. It gets {COPIES} once this zone has {COPIES} nodes"
+            "{name} has one voter, and stops if that node is lost. It gets {COPIES} voters once this zone \
+             has {COPIES} nodes"
         ));
     }
     let voters = rank::placers(name.as_str(), 0, all.into_iter(), count);
     Ok(Exclusive { voters, lease_ms, next: None })
 }
 
-/// The voters of a workload's stores: the current ones, even if the manifest no longer names a store. The node
-/// chooses those of new stores, and of a name whose data was deleted.
-pub async fn of_stores(
+/// Returns the voters for a workload's stores. Existing voters are kept, even if the manifest no longer names
+/// a store. The node chooses the voters for new stores, and for a workload whose data was deleted.
+pub async fn choose_store_voters(
     client: &Client,
     name: &WorkloadName,
     spec: &WorkloadSpec,
-    (known, wanted): (&WorkloadOptions, &WorkloadOptions),
+    (existing, wanted): (&WorkloadOptions, &WorkloadOptions),
 ) -> Result<Option<StoreVoters>, Failure> {
-    let shares = wanted.uses.as_ref().is_some_and(Uses::needs_voters);
-    if shares && spec.exclusive.is_some() {
-        let why = format!("{name} is exclusive, and has a store of its own in the mesh");
+    let needs_voters = wanted.uses.as_ref().is_some_and(Uses::needs_voters);
+    if needs_voters && spec.exclusive.is_some() {
+        let why = format!("{name} is exclusive, so it already has its own store in the mesh");
         return Err(Failure::new(why).fix(
             "leave `mesh` out of `uses.keyvalue` and `uses.blobstore`, and open the store without a name",
         ));
     }
     let since = Wall(output::now_ms());
-    let dropped = known.stores.as_ref().filter(|_| known.drops_stores == Some(true));
+    let dropped = existing.stores.as_ref().filter(|_| existing.drops_stores == Some(true));
     match dropped {
-        None if known.stores.is_some() || !shares => return Ok(known.stores.clone()),
-        // A released node refuses a restart of the voters.
-        Some(dropped) if optional::<IgnoredAny>(client, "/v1/stores").await?.is_none() => {
+        None if existing.stores.is_some() || !needs_voters => return Ok(existing.stores.clone()),
+        // A node that runs an older release rejects a restarted voter set.
+        Some(dropped) if get_optional::<IgnoredAny>(client, "/v1/stores").await?.is_none() => {
             return Ok(Some(StoreVoters { since, ..dropped.clone() }));
         }
         _ => {}
@@ -79,13 +84,13 @@ pub async fn of_stores(
         client.get(&format!("/v1/workloads/{name}/store-voters?acrossZones={across_zones}")).await?;
     let shown = SharedName::display_owner(name);
     if chosen.is_empty() {
-        return Err(Failure::new(format!("no node is in service that can keep the stores of {shown}"))
+        return Err(Failure::new(format!("no node in service can hold the stores of {shown}"))
             .fix("see `orbweave nodes`, and uncordon or join one"));
     }
-    if shares && chosen.len() < COPIES {
+    if needs_voters && chosen.len() < COPIES {
         output::note(&format!(
-            "one node keeps the stores of {shown}: if it is lost, so is their data. They get {COPIES} copies once the \
-             mesh has {COPIES} nodes"
+            "the stores of {shown} are on a single node: if it is lost, so is their data. They get {COPIES} \
+             copies once the mesh has {COPIES} nodes"
         ));
     }
     Ok(Some(match dropped {
@@ -107,21 +112,21 @@ fn may_vote(node: &NodeView) -> bool {
 /// The output of `voters -o json`.
 #[derive(Serialize)]
 struct Voters {
-    /// The released fields. During a change, `voters` are the new ones.
+    /// Fields that earlier releases also output. During a change, `voters` lists the new voters.
     #[serde(flatten)]
     sets: ExclusiveView,
-    /// None if the node runs a release without `/v1/stores`.
+    /// The state of the voter group. `None` if the node runs a release without `/v1/stores`.
     #[serde(skip_serializing_if = "Option::is_none")]
     group: Option<GroupView>,
-    /// The voters that serve, with their states.
+    /// The voters currently in effect, with their states.
     #[serde(skip)]
     current: Vec<VoterView>,
 }
 
 impl Voters {
-    async fn of(client: &Client, name: &WorkloadName) -> Result<Self, Failure> {
+    async fn fetch(client: &Client, name: &WorkloadName) -> Result<Self, Failure> {
         let known = describe(client, name).await?;
-        if let Some(group) = GroupView::of(client, name).await? {
+        if let Some(group) = GroupView::fetch(client, name).await? {
             let lease_ms = known.and_then(|known| known.exclusive).map_or(0, |exclusive| exclusive.lease_ms);
             let (voters, before) = match &group.change {
                 Some(change) => (&change.to, change.from.clone()),
@@ -131,28 +136,28 @@ impl Voters {
             return Ok(Self { sets, current: group.voters.clone(), group: Some(group) });
         }
         let Some(known) = known.filter(|known| !known.workload.deleted) else {
-            return Err(no_workload(client, name).await);
+            return Err(workload_not_found(client, name).await);
         };
         let stores =
             known.stores.map(|of| ExclusiveView { voters: of.voters, lease_ms: 0, before: of.before });
         let sets = known.exclusive.or(stores).ok_or_else(|| {
             Failure::new(format!(
-                "{name} is not exclusive, and has no store of its own in the mesh, so it has no voters"
+                "{name} has no voters: it is not exclusive, and has no store of its own in the mesh"
             ))
-            .fix("if it uses a shared store, name that as shared:NAME; see `orbweave store ls`")
+            .fix("if it uses a shared store, specify the store as shared:NAME; see `orbweave store ls`")
         })?;
         let nodes: Vec<NodeView> = client.get("/v1/nodes").await?;
-        let current = sets.voters.iter().map(|id| as_voter(*id, &nodes)).collect();
+        let current = sets.voters.iter().map(|id| voter_from_nodes(*id, &nodes)).collect();
         Ok(Self { sets, group: None, current })
     }
 
     fn print(&self, nodes: &[NodeView], format: Format) -> Result<(), Failure> {
         if format == Format::Json {
-            return output::say_json(self);
+            return output::print_json(self);
         }
         let joining = self.group.iter().flat_map(|group| &group.change).flat_map(|change| &change.to);
         let mut all: Vec<VoterView> = Vec::new();
-        let previous = self.sets.before.iter().map(|id| as_voter(*id, nodes));
+        let previous = self.sets.before.iter().map(|id| voter_from_nodes(*id, nodes));
         for voter in joining.chain(&self.current).cloned().chain(previous) {
             if all.iter().all(|listed| listed.id != voter.id) {
                 all.push(voter);
@@ -176,13 +181,13 @@ impl Voters {
                 .chain([cell(voter.state_text(), Some(paint))])
                 .collect()
         };
-        output::say(&table(&["NODE", "ID", "ZONE", "ROLE", "STATE"], all.iter().map(row).collect()))?;
+        output::print(&table(&["NODE", "ID", "ZONE", "ROLE", "STATE"], all.iter().map(row).collect()))?;
         if let Some(group) = &self.group {
             let deleted = if group.deleted { " (deleted, data kept)" } else { "" };
             output::note(&format!("{}{deleted}: {}", group.name, group.summary()));
             if let Some(obstacle) = group.obstacle {
                 output::note(&format!(
-                    "the voters stay as they are, because {obstacle}: {}",
+                    "the voters cannot be changed, because {obstacle}: {}",
                     group.advice(obstacle)
                 ));
             }
@@ -199,8 +204,8 @@ fn is_live(voter: &VoterView) -> bool {
     matches!(voter.state, VoterState::Ready | VoterState::Copying)
 }
 
-/// A voter as far as the list of nodes describes it.
-pub fn as_voter(id: NodeId, nodes: &[NodeView]) -> VoterView {
+/// Builds a voter's view from the node list alone.
+pub fn voter_from_nodes(id: NodeId, nodes: &[NodeView]) -> VoterView {
     let node = nodes.iter().find(|node| node.id == id);
     let is_alive = node.is_some_and(|node| node.state == NodeState::Alive);
     VoterView {
@@ -214,14 +219,14 @@ pub fn as_voter(id: NodeId, nodes: &[NodeView]) -> VoterView {
     }
 }
 
-/// `orbweave voters`
+/// Runs `orbweave voters`: shows a workload's voters, after changing them if requested.
 pub async fn run(
     client: &Client,
     dir: &StateDir,
     args: VotersArgs,
     flags: VotersFlags,
 ) -> Result<(), Failure> {
-    let mut voters = Voters::of(client, &args.name).await?;
+    let mut voters = Voters::fetch(client, &args.name).await?;
     let nodes = crate::client::nodes::nodes_of_all_zones(client).await?;
     if args.replace || !args.to.is_empty() || flags.wait {
         voters = change::run(client, dir, (&args, &flags), voters, &nodes).await?;

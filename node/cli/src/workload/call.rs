@@ -1,7 +1,7 @@
-//! `call`: an exported function of a workload, wherever a replica runs.
+//! `call`: invokes an exported function of a workload, on any node that runs a replica.
 
 use crate::args::CallArgs;
-use crate::client::naming::no_workload;
+use crate::client::naming::workload_not_found;
 use crate::client::workloads::describe_everywhere;
 use crate::output::{self, Format, printable};
 use http::StatusCode;
@@ -10,10 +10,10 @@ use orbweave_api::{ApiError, Client, ClientError};
 use orbweave_failure::Failure;
 use orbweave_model::WorkloadName;
 
-/// Calls, and prints the result in WAVE.
+/// Calls the function and prints the result in WAVE syntax.
 pub async fn run(client: &Client, args: CallArgs) -> Result<(), Failure> {
     let Some(function) = args.function else {
-        return list(client, &args.workload, args.output.format).await;
+        return list_functions(client, &args.workload, args.output.format).await;
     };
     let request = CallRequest {
         workload: args.workload,
@@ -23,32 +23,33 @@ pub async fn run(client: &Client, args: CallArgs) -> Result<(), Failure> {
     };
     let response: CallResponse = match client.post("/v1/calls", &request).await {
         Err(ClientError::Refused(ApiError { status: StatusCode::NOT_FOUND, .. })) => {
-            return Err(no_workload(client, &request.workload).await);
+            return Err(workload_not_found(client, &request.workload).await);
         }
-        answer => answer?,
+        result => result?,
     };
     match args.output.format {
-        Format::Json => output::say_json(&response),
+        Format::Json => output::print_json(&response),
         Format::Text if response.result.is_empty() => Ok(()),
-        Format::Text => output::say(&format!("{}\n", response.result)),
+        Format::Text => output::print(&format!("{}\n", response.result)),
     }
 }
 
-/// What can be called, as far as a replica runs that says it.
-async fn list(client: &Client, name: &WorkloadName, format: Format) -> Result<(), Failure> {
-    let known = describe_everywhere(client, name).await?.filter(|known| !known.workload.deleted);
-    let Some(known) = known else { return Err(no_workload(client, name).await) };
+/// Lists the callable functions of a workload, as reported by a running replica.
+async fn list_functions(client: &Client, name: &WorkloadName, format: Format) -> Result<(), Failure> {
+    let details = describe_everywhere(client, name).await?.filter(|details| !details.workload.deleted);
+    let Some(details) = details else { return Err(workload_not_found(client, name).await) };
     match format {
-        Format::Json => output::say_json(&known.functions),
-        Format::Text if !known.functions.is_empty() => {
-            known.functions.iter().try_for_each(|function| output::say(&format!("{}\n", printable(function))))
-        }
-        Format::Text if known.workload.running > 0 => {
-            Err(Failure::new(format!("{name} exports no function that can be called"))
+        Format::Json => output::print_json(&details.functions),
+        Format::Text if !details.functions.is_empty() => details
+            .functions
+            .iter()
+            .try_for_each(|function| output::print(&format!("{}\n", printable(function)))),
+        Format::Text if details.workload.running > 0 => {
+            Err(Failure::new(format!("{name} exports no callable functions"))
                 .fix(format!("if it has a route, send it HTTP requests: see `orbweave get {name}`")))
         }
         Format::Text => {
-            Err(Failure::new(format!("{name} does not run, and only replicas say what can be called"))
+            Err(Failure::new(format!("cannot list the functions of {name}: no replica is running"))
                 .fix(format!("see `orbweave why {name}`")))
         }
     }

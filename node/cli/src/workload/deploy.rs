@@ -1,4 +1,4 @@
-//! `deploy` and `delete`: a new generation of a workload, signed by its operator.
+//! `deploy` and `delete`: submit a new generation of a workload, signed by its operator.
 
 mod delete;
 pub(crate) mod references;
@@ -9,9 +9,9 @@ pub use delete::delete;
 
 use super::{manifests, plan, provider, rollout, secret, uses, wait};
 use crate::args::{DeployArgs, SourceArgs};
-use crate::client::hand_in;
-use crate::client::naming::parts_of;
-use crate::client::workloads::{describe, options_of, spec_of, submit_with};
+use crate::client::naming::application_workloads;
+use crate::client::upload_blob;
+use crate::client::workloads::{describe, fetch_options, fetch_spec, submit_with_options};
 use crate::output::{self, Format};
 use crate::signing;
 use crate::store::voters;
@@ -27,13 +27,13 @@ use orbweave_input::manifest::ManifestFile;
 use orbweave_model::uses::SharedName;
 use orbweave_model::{Hash, PublicKey, WorkloadName};
 use orbweave_trust::SecretKey;
-use releases::{read_release, same_component, still_good};
+use releases::{check_release_matches, read_release, reusable_release};
 use serde::Serialize;
 use std::collections::BTreeSet;
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Deployed<'a> {
+struct DeployResult<'a> {
     workload: &'a WorkloadName,
     generation: u64,
     component: Hash,
@@ -45,86 +45,91 @@ struct Deployed<'a> {
     shared_stores: BTreeSet<String>,
 }
 
-/// A manifest with all that a new generation of its workload is made of.
-pub struct Prepared {
-    /// The manifest.
+/// A workload's manifest, with everything needed to submit its next generation.
+pub struct PreparedWorkload {
+    /// The workload's manifest.
     pub file: ManifestFile,
-    /// The component.
+    /// The component's bytes.
     pub bytes: Bytes,
-    /// The node that is asked.
+    /// The status of the node that the command talks to.
     pub status: Status,
-    /// What holds so far, if there is any.
-    pub known: Option<WorkloadSpec>,
-    /// What should run.
+    /// The current specification, if the workload has one.
+    pub current_spec: Option<WorkloadSpec>,
+    /// The desired specification.
     pub spec: WorkloadSpec,
-    /// What is said beside the specification so far.
-    pub known_options: WorkloadOptions,
-    /// What should be.
+    /// The current options, which the record stores next to the specification.
+    pub current_options: WorkloadOptions,
+    /// The desired options.
     pub options: WorkloadOptions,
-    /// How far the last change is, where it goes to a few replicas at a time.
-    pub state: Option<RolloutState>,
-    /// The key that signed the release just now; none if one was there.
+    /// The state of the latest rollout, if the workload uses rolling updates.
+    pub rollout_state: Option<RolloutState>,
+    /// The key that signed a new release for this deploy, or `None` if an existing release is used.
     publisher: Option<PublicKey>,
 }
 
-impl Prepared {
-    /// What the workload is called.
+impl PreparedWorkload {
+    /// Returns the workload's name.
     pub fn name(&self) -> &WorkloadName {
         &self.file.manifest.metadata.name
     }
 
-    /// Whether the mesh wants exactly this already.
-    pub fn is_known(&self) -> bool {
-        // What a rollout could go back to is no part of what is wanted.
-        let plain = |spec: &WorkloadSpec| {
+    /// Returns whether exactly this specification and these options are already deployed.
+    pub fn is_unchanged(&self) -> bool {
+        // Rollout bookkeeping, such as the previous revision, is not part of the desired state.
+        let normalize = |spec: &WorkloadSpec| {
             let rollout = spec.rollout.clone();
             let rollout =
                 rollout.map(|r| Rollout { previous: None, paused: false, attempt: None, proven: None, ..r });
             WorkloadSpec { generation: 0, origin: None, growth: None, rollout, ..spec.clone() }
         };
-        let same = |known: &WorkloadSpec| plain(known) == plain(&self.spec);
-        // What was taken back is wanted, and does not run: it is tried once more.
-        self.state != Some(RolloutState::RolledBack)
-            && self.known.as_ref().is_some_and(same)
-            && self.options == self.known_options
+        let same = |current: &WorkloadSpec| normalize(current) == normalize(&self.spec);
+        // Deploying a rolled-back specification again retries it.
+        self.rollout_state != Some(RolloutState::RolledBack)
+            && self.current_spec.as_ref().is_some_and(same)
+            && self.options == self.current_options
     }
 
-    /// Whether it has come to rest and goes on as it runs: it is no part of what changes around
-    /// it, and does not go back with that.
-    fn stays(&self) -> bool {
-        let rests = matches!(self.state, None | Some(RolloutState::Complete));
-        let known = self.known.as_ref().filter(|known| !known.deleted);
-        rests && known.is_some_and(|known| known.run_key() == self.spec.run_key())
+    /// Returns whether the workload has no unfinished rollout and keeps its revision. Such a workload is not
+    /// part of the application's update, and is not rolled back with it.
+    fn keeps_revision(&self) -> bool {
+        let is_settled = matches!(self.rollout_state, None | Some(RolloutState::Complete));
+        let current = self.current_spec.as_ref().filter(|current| !current.deleted);
+        is_settled && current.is_some_and(|current| current.run_key() == self.spec.run_key())
     }
 }
 
-/// What a manifest describes: one workload, or those of an application.
-pub struct Source {
-    /// The application, if it is one.
+/// The workloads that a manifest describes: a single one, or those of an application.
+pub struct PreparedManifest {
+    /// The application's name, if the manifest describes one.
     pub application: Option<WorkloadName>,
-    /// Its workloads.
-    pub workloads: Vec<Prepared>,
-    /// Workloads of the application that the manifest names no more.
+    /// The workloads in the manifest.
+    pub workloads: Vec<PreparedWorkload>,
+    /// Deployed workloads of the application that are missing from the manifest.
     pub dropped: Vec<WorkloadName>,
 }
 
-/// Reads the manifest and its components, and signs a release where there is none that is
-/// still good. Nothing is handed in. A workload that is in no application becomes part of one that
-/// names it.
-pub async fn prepare(client: &Client, dir: &StateDir, args: &SourceArgs) -> Result<Source, Failure> {
-    let files = manifests::workloads(&args.file, args.expand_env)?;
+/// Reads the manifest and its components, and signs a release for each component that has no reusable one.
+/// Submits nothing. A workload that belongs to no application joins the application whose manifest names it.
+pub async fn prepare(
+    client: &Client,
+    dir: &StateDir,
+    args: &SourceArgs,
+) -> Result<PreparedManifest, Failure> {
+    let files = manifests::read_workloads(&args.file, args.expand_env)?;
     let application = files.first().and_then(|file| file.application.clone());
     if application.is_some() && args.release.is_some() {
-        return Err(Failure::new("--release is of one component, and this is an application")
-            .fix("name each release in the manifest: `component: { file: …, release: … }`"));
+        return Err(Failure::new(
+            "--release applies to a single component, but the manifest describes an application",
+        )
+        .fix("name each release in the manifest: `component: { file: …, release: … }`"));
     }
     let mut workloads = Vec::new();
     for file in files {
         workloads.push(prepare_one(client, dir, args, file).await?);
     }
     for prepared in &workloads {
-        let known = prepared.known.as_ref().filter(|known| !known.deleted);
-        let owner = known.and_then(|known| known.part_of.as_ref()).map(|part| &part.application);
+        let current = prepared.current_spec.as_ref().filter(|current| !current.deleted);
+        let owner = current.and_then(|current| current.part_of.as_ref()).map(|part| &part.application);
         if let Some(other) = owner.filter(|owner| Some(*owner) != application.as_ref()) {
             let name = prepared.name();
             return Err(Failure::new(format!("{name} is part of the application {other}"))
@@ -133,41 +138,41 @@ pub async fn prepare(client: &Client, dir: &StateDir, args: &SourceArgs) -> Resu
     }
     let mut dropped = Vec::new();
     if let Some(application) = &application {
-        // All that this changes is one change.
+        // All workloads that this deploy changes share one application generation.
         let mut generation = 0;
-        for name in parts_of(client, application).await? {
-            let known = spec_of(client, &name).await?;
-            // Otherwise its parts would be deleted as no longer named.
-            if let (Some(known), Some(wanted)) = (&known, workloads.first())
-                && known.namespace() != wanted.spec.namespace()
+        for name in application_workloads(client, application).await? {
+            let current = fetch_spec(client, &name).await?;
+            // Otherwise, the other namespace's workloads would be deleted as missing from the manifest.
+            if let (Some(current), Some(wanted)) = (&current, workloads.first())
+                && current.namespace() != wanted.spec.namespace()
             {
-                let holder = known.namespace();
+                let holder = current.namespace();
                 return Err(Failure::new(format!(
                     "the application {application} belongs to the namespace {holder}"
                 ))
                 .fix("choose another name"));
             }
-            let known = known.and_then(|spec| spec.part_of);
-            generation = known.map_or(generation, |part| generation.max(part.generation));
+            let current = current.and_then(|spec| spec.part_of);
+            generation = current.map_or(generation, |part| generation.max(part.generation));
             if workloads.iter().all(|prepared| *prepared.name() != name) {
                 dropped.push(name);
             }
         }
         let part = PartOf { application: application.clone(), generation: generation + 1 };
         for prepared in &mut workloads {
-            let known = prepared.known.as_ref().filter(|known| !known.deleted);
-            // As it was, so that what did not change is known as such.
-            let before = known.map(|known| known.part_of.as_ref().map_or(0, |part| part.generation));
+            let current = prepared.current_spec.as_ref().filter(|current| !current.deleted);
+            // Keep the current application generation at first, so that unchanged workloads compare equal.
+            let before = current.map(|current| current.part_of.as_ref().map_or(0, |part| part.generation));
             let generation = before.unwrap_or(part.generation);
             prepared.spec.part_of = Some(PartOf { generation, ..part.clone() });
         }
-        if workloads.iter().any(|prepared| !prepared.is_known()) {
-            for prepared in workloads.iter_mut().filter(|prepared| !prepared.stays()) {
+        if workloads.iter().any(|prepared| !prepared.is_unchanged()) {
+            for prepared in workloads.iter_mut().filter(|prepared| !prepared.keeps_revision()) {
                 prepared.spec.part_of = Some(part.clone());
             }
         }
     }
-    Ok(Source { application, workloads, dropped })
+    Ok(PreparedManifest { application, workloads, dropped })
 }
 
 async fn prepare_one(
@@ -175,21 +180,26 @@ async fn prepare_one(
     dir: &StateDir,
     args: &SourceArgs,
     file: ManifestFile,
-) -> Result<Prepared, Failure> {
+) -> Result<PreparedWorkload, Failure> {
     let name = &file.manifest.metadata.name;
     let path = file.component();
     let component = Component::read(&path, &args.registries.plain()).await?;
-    let (known, known_options) = (spec_of(client, name).await?, options_of(client, name).await?);
+    let (current, current_options) = (fetch_spec(client, name).await?, fetch_options(client, name).await?);
     if let Some(store) =
-        SharedName::of_owner(name).filter(|_| known.as_ref().is_none_or(|known| known.deleted))
+        SharedName::from_owner(name).filter(|_| current.as_ref().is_none_or(|current| current.deleted))
     {
         return Err(Failure::new(format!("the name {name} is reserved for the store {store}"))
             .fix("choose another name"));
     }
-    if let Some(known) = &known {
-        delete::check_namespace(name, &file.manifest.metadata.namespace, known, &known_options)?;
+    if let Some(current) = &current {
+        delete::check_namespace(name, &file.manifest.metadata.namespace, current, &current_options)?;
     }
-    fit::check(&component, &file, &args.file, known.as_ref().is_some_and(|known| known.exclusive.is_some()))?;
+    fit::check(
+        &component,
+        &file,
+        &args.file,
+        current.as_ref().is_some_and(|current| current.exclusive.is_some()),
+    )?;
     let component = component.with_files(&file.manifest.spec.uses.files, file.folder())?;
     component.tell();
     let bytes = component.bytes;
@@ -199,103 +209,123 @@ async fn prepare_one(
     let (release, publisher) = match presigned {
         Some(path) => {
             let release = read_release(&path)?;
-            same_component(&release, &path, &file, &bytes)?;
+            check_release_matches(&release, &path, &file, &bytes)?;
             (release, None)
         }
         None => {
             let key = signing::publisher_key(dir, args.key.as_deref())?;
             let version = &file.manifest.spec.version.0;
             let sign = || {
-                let life = signing::DEPLOY_LIFE;
-                signing::sign(&key, &bytes, name.as_str(), version, life, Some(status.mesh), &path)
+                let validity = signing::DEPLOY_VALIDITY;
+                signing::sign(&key, &bytes, name.as_str(), version, validity, Some(status.mesh), &path)
             };
-            match known.as_ref().and_then(|known| still_good(known, &key.public(), &file, &bytes)) {
+            match current.as_ref().and_then(|current| reusable_release(current, &key.public(), &file, &bytes))
+            {
                 Some(release) => (release, None),
                 None => (sign()?, Some(key.public())),
             }
         }
     };
-    let generation = known.as_ref().map_or(1, |known| known.generation + 1);
+    let generation = current.as_ref().map_or(1, |current| current.generation + 1);
     let mut spec = file.manifest.workload(generation, release, status.node);
     if let Some(exclusive) = &mut spec.exclusive {
-        *exclusive = voters::of(client, name, exclusive.lease_ms, known.as_ref()).await?;
+        *exclusive =
+            voters::choose_exclusive_voters(client, name, exclusive.lease_ms, current.as_ref()).await?;
     }
     let (run_key, mut state) = (spec.run_key(), None);
-    if let (Some(rollout), Some(known)) = (&mut spec.rollout, &known) {
+    if let (Some(rollout), Some(current)) = (&mut spec.rollout, &current) {
         let before = describe(client, name).await?.and_then(|d| d.rollout);
         state = before.as_ref().map(|before| before.state);
-        rollout::carry_on(rollout, run_key, known, before.as_ref());
+        rollout::inherit_state(rollout, run_key, current, before.as_ref());
     }
     let mut options = file.options();
-    shared::warn_of_private_data(name, &known_options, &options);
+    shared::warn_of_private_data(name, &current_options, &options);
     secret::check(client, &file.manifest.spec.uses).await?;
-    provider::carry_on(name, &known_options, &mut options)?;
-    options.stores = voters::of_stores(client, name, &spec, (&known_options, &options)).await?;
-    Ok(Prepared { bytes, status, known, spec, known_options, options, publisher, file, state })
+    provider::preserve_overrides(name, &current_options, &mut options)?;
+    options.stores = voters::choose_store_voters(client, name, &spec, (&current_options, &options)).await?;
+    Ok(PreparedWorkload {
+        bytes,
+        status,
+        current_spec: current,
+        spec,
+        current_options,
+        options,
+        publisher,
+        file,
+        rollout_state: state,
+    })
 }
 
-/// What was deployed of an application.
+/// The JSON output of deploying an application.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 struct DeployedApplication<'a> {
     application: &'a WorkloadName,
-    workloads: Vec<Deployed<'a>>,
+    workloads: Vec<DeployResult<'a>>,
     deleted: &'a [WorkloadName],
 }
 
-/// Signs, hands the components in, and says what should run.
+/// Signs the releases, uploads the components, and submits the workloads.
 pub async fn run(client: &Client, dir: &StateDir, args: DeployArgs) -> Result<(), Failure> {
-    // Before anything is made: without the key nothing would come of it.
+    // Load the key first, because nothing can be submitted without it.
     let operator = signing::operator_key(dir, args.operator_key.as_deref())?;
     let source = prepare(client, dir, &args.source).await?;
     let owners = shared::prepare(client, &source.workloads, &source.dropped).await?;
-    // All components are here before anything of an application changes.
+    // Upload all components before any workload of an application changes.
     for prepared in &source.workloads {
         if let Some(key) = prepared.publisher {
             let (name, version) = (prepared.name(), &prepared.file.manifest.spec.version.0);
             output::note(&format!("Signed {name} {version} with the publisher key {}", key.short()));
         }
-        hand_in(client, prepared.bytes.clone()).await?;
+        upload_blob(client, prepared.bytes.clone()).await?;
     }
     references::warn_of_missing(client, &source.workloads).await;
     for owner in owners.iter().filter(|owner| !owner.is_unchanged) {
         let status: Status = client.get("/v1/status").await?;
-        submit_with(client, &operator, status.mesh, owner.name.owner(), (&owner.spec, &owner.options))
-            .await?;
+        submit_with_options(
+            client,
+            &operator,
+            status.mesh,
+            owner.name.owner(),
+            (&owner.spec, &owner.options),
+        )
+        .await?;
         if let (Format::Text, Some(summary)) = (args.output.format, owner.summary()) {
-            output::say(&summary)?;
+            output::print(&summary)?;
         }
     }
     let mut deployed = Vec::new();
     for prepared in &source.workloads {
-        let done = deploy_one(client, &operator, prepared, &args).await;
-        deployed.push(done.map_err(|failure| {
+        let outcome = deploy_one(client, &operator, prepared, &args).await;
+        deployed.push(outcome.map_err(|failure| {
             if deployed.is_empty() {
                 return failure;
             }
-            failure
-                .fix("what is named above is deployed already: mend this and deploy the same manifest again")
+            failure.fix(
+                "the workloads listed above are already deployed: fix this error and deploy the same \
+                     manifest again",
+            )
         })?);
     }
     if args.wait {
-        for (prepared, said) in source.workloads.iter().zip(&deployed) {
-            let generation = said.generation;
+        for (prepared, result) in source.workloads.iter().zip(&deployed) {
+            let generation = result.generation;
             wait::until_running(client, prepared.name(), generation, generation, args.timeout.0).await?;
         }
     }
-    // Until then what ran before may call it.
+    // Delete these last, because the previous revisions may call them until they are replaced.
     for name in &source.dropped {
         delete::delete_one(client, &operator, name, false).await?;
         if args.output.format == Format::Text {
-            output::say(&format!("Deleted {name}, which the manifest names no more\n"))?;
+            output::print(&format!("Deleted {name}, which is no longer in the manifest\n"))?;
         }
     }
     match (args.output.format, &source.application) {
         (Format::Text, _) => Ok(()),
-        (Format::Json, None) => output::say_json(&deployed.first()),
+        (Format::Json, None) => output::print_json(&deployed.first()),
         (Format::Json, Some(application)) => {
             let deleted = &source.dropped;
-            output::say_json(&DeployedApplication { application, workloads: deployed, deleted })
+            output::print_json(&DeployedApplication { application, workloads: deployed, deleted })
         }
     }
 }
@@ -303,30 +333,32 @@ pub async fn run(client: &Client, dir: &StateDir, args: DeployArgs) -> Result<()
 async fn deploy_one<'a>(
     client: &Client,
     operator: &SecretKey,
-    prepared: &'a Prepared,
+    prepared: &'a PreparedWorkload,
     args: &DeployArgs,
-) -> Result<Deployed<'a>, Failure> {
+) -> Result<DeployResult<'a>, Failure> {
     let (name, spec) = (prepared.name(), &prepared.spec);
-    // Who waits is told by and by.
-    let misgivings = if args.wait { None } else { plan::misgivings(client, name, spec).await };
-    let unchanged = prepared.known.as_ref().filter(|_| prepared.is_known()).map(|known| known.generation);
+    // With `--wait`, placement problems are reported during the wait.
+    let placement_warning = if args.wait { None } else { plan::placement_warning(client, name, spec).await };
+    let unchanged =
+        prepared.current_spec.as_ref().filter(|_| prepared.is_unchanged()).map(|current| current.generation);
     let generation = unchanged.unwrap_or(spec.generation);
     if unchanged.is_none() {
-        submit_with(client, operator, prepared.status.mesh, name, (spec, &prepared.options)).await?;
+        submit_with_options(client, operator, prepared.status.mesh, name, (spec, &prepared.options)).await?;
     }
     if args.output.format == Format::Text {
-        output::say(&match unchanged {
+        output::print(&match unchanged {
             Some(generation) => format!("{name} is unchanged, generation {generation}\n"),
             None => {
-                let (topics, uses) = (topics_in_words(&prepared.options), uses::in_words(&prepared.options));
-                format!("Deployed {name}, generation {generation}, {}{topics}{uses}\n", in_words(spec))
+                let (topics, uses) =
+                    (format_topics(&prepared.options), uses::format_summary(&prepared.options));
+                format!("Deployed {name}, generation {generation}, {}{topics}{uses}\n", format_replicas(spec))
             }
         })?;
     }
-    if let Some(text) = misgivings {
+    if let Some(text) = placement_warning {
         output::note(&text);
     }
-    Ok(Deployed {
+    Ok(DeployResult {
         workload: name,
         generation,
         component: Hash::of(&prepared.bytes),
@@ -337,11 +369,15 @@ async fn deploy_one<'a>(
     })
 }
 
-fn in_words(spec: &WorkloadSpec) -> String {
-    if spec.is_on_each_node() { "one replica on each node".to_owned() } else { replicas(spec.replicas) }
+fn format_replicas(spec: &WorkloadSpec) -> String {
+    if spec.is_on_each_node() {
+        "one replica on each node".to_owned()
+    } else {
+        format_replica_count(spec.replicas)
+    }
 }
 
-fn topics_in_words(options: &WorkloadOptions) -> String {
+fn format_topics(options: &WorkloadOptions) -> String {
     let Some(topics) = &options.topics else { return String::new() };
     let named = [("publishes", &topics.publishes), ("subscribes to", &topics.subscribes)];
     let named = named.iter().filter(|(_, topics)| !topics.is_empty());
@@ -351,7 +387,7 @@ fn topics_in_words(options: &WorkloadOptions) -> String {
     named.map(text).collect()
 }
 
-/// A number of replicas in words.
-pub fn replicas(count: u32) -> String {
+/// Formats a number of replicas, such as "1 replica" or "3 replicas".
+pub fn format_replica_count(count: u32) -> String {
     if count == 1 { "1 replica".to_owned() } else { format!("{count} replicas") }
 }

@@ -1,5 +1,5 @@
-//! Manifests as commands read them: variables come from the command's environment, and remarks go to
-//! standard error.
+//! Reads manifests for commands. Variables come from the process environment, and warnings go to standard
+//! error.
 
 use crate::output;
 use orbweave_failure::Failure;
@@ -7,24 +7,24 @@ use orbweave_input::manifest::jobs::Jobs;
 use orbweave_input::manifest::{self, Environment, ManifestError, ManifestFile};
 use std::path::{Path, PathBuf};
 
-/// The workloads of a manifest.
-pub fn workloads(path: &Path, expand_env: bool) -> Result<Vec<ManifestFile>, Failure> {
-    let (files, remarks) = ManifestFile::read_with(path, environment(expand_env))?;
-    warn(&remarks);
+/// Reads the workloads of a manifest.
+pub fn read_workloads(path: &Path, expand_env: bool) -> Result<Vec<ManifestFile>, Failure> {
+    let (files, warnings) = ManifestFile::read_with(path, environment(expand_env))?;
+    warn(&warnings);
     Ok(files)
 }
 
-/// The jobs of a manifest, and the folder that their paths are relative to.
-pub fn jobs(path: &Path, expand_env: bool) -> Result<(Jobs, PathBuf), Failure> {
-    let (jobs, folder, remarks) = manifest::read_jobs_with(path, environment(expand_env))?;
-    warn(&remarks);
-    Ok((jobs, folder))
+/// Reads the jobs of a manifest, and returns them with the directory that their paths are relative to.
+pub fn read_jobs(path: &Path, expand_env: bool) -> Result<(Jobs, PathBuf), Failure> {
+    let (jobs, base_dir, warnings) = manifest::read_jobs_with(path, environment(expand_env))?;
+    warn(&warnings);
+    Ok((jobs, base_dir))
 }
 
 fn environment(expand_env: bool) -> Option<&'static Environment<'static>> {
     expand_env.then_some(&|name: &str| std::env::var_os(name))
 }
 
-fn warn(remarks: &[ManifestError]) {
-    remarks.iter().for_each(|remark| output::warn(&remark.to_string()));
+fn warn(warnings: &[ManifestError]) {
+    warnings.iter().for_each(|warning| output::warn(&warning.to_string()));
 }

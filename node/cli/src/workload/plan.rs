@@ -1,8 +1,8 @@
-//! `plan`: what deploying a manifest would change, where, and what would not fit.
-//! Nothing is done. Exit codes: 0 nothing would change, 1 something would, 255 error.
+//! `plan`: shows the changes that deploying a manifest would make, the nodes involved, and the replicas that
+//! would not fit. It changes nothing. Exit codes: 0 for no changes, 1 for changes, 255 on error.
 
 use super::changes::{self, Change};
-use super::deploy::{Source, prepare, references, shared};
+use super::deploy::{PreparedManifest, prepare, references, shared};
 use super::{rollout, uses};
 use crate::args::PlanArgs;
 use crate::output::{self, Format, Paint, cell, table};
@@ -16,92 +16,97 @@ use orbweave_model::WorkloadName;
 use orbweave_model::uses::SharedName;
 use serde::Serialize;
 
-/// The exit code where something would change.
-const CHANGES: u8 = 1;
-/// The exit code of an error, which is not to be taken for a change.
-const ERROR: u8 = 255;
+/// Exit code if the deploy would change something.
+const EXIT_CHANGES: u8 = 1;
+/// Exit code for an error, which must be distinguishable from a change.
+const EXIT_ERROR: u8 = 255;
 
-/// What the node says, and which fields differ.
+/// The node's plan for one workload, and the manifest fields that would change.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Told {
+struct WorkloadPlan {
     #[serde(flatten)]
     plan: Plan,
     fields: Vec<Change>,
 }
 
-/// The same of all that a manifest describes.
+/// The plans for all workloads of a manifest.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct ToldAll {
+struct ManifestPlan {
     application: Option<WorkloadName>,
-    workloads: Vec<Told>,
+    workloads: Vec<WorkloadPlan>,
     deleted: Vec<WorkloadName>,
 }
 
-/// Asks the node what would change, and says it.
+/// Requests a plan from the node and prints it.
 pub async fn run(client: &Client, dir: &StateDir, args: PlanArgs) -> Result<(), Failure> {
-    let all = ask(client, dir, &args).await.map_err(|failure| failure.code(ERROR))?;
-    let changes = all.workloads.iter().any(|told| told.plan.changes) || !all.deleted.is_empty();
-    let said = match (args.output.format, &all.application, all.workloads.first()) {
-        (Format::Json, None, Some(told)) => output::say_json(told),
-        (Format::Json, ..) => output::say_json(&all),
+    let all = plan_manifest(client, dir, &args).await.map_err(|failure| failure.code(EXIT_ERROR))?;
+    let changes = all.workloads.iter().any(|workload| workload.plan.changes) || !all.deleted.is_empty();
+    let printed = match (args.output.format, &all.application, all.workloads.first()) {
+        (Format::Json, None, Some(workload)) => output::print_json(workload),
+        (Format::Json, ..) => output::print_json(&all),
         (Format::Text, ..) => {
-            let deleted = all.deleted.iter().map(|name| format!("{name}: it would be deleted\n"));
-            output::say(&all.workloads.iter().map(text).chain(deleted).collect::<Vec<_>>().join("\n"))
+            let deleted = all.deleted.iter().map(|name| format!("{name}: would be deleted\n"));
+            output::print(
+                &all.workloads.iter().map(format_plan).chain(deleted).collect::<Vec<_>>().join("\n"),
+            )
         }
     };
-    // A reader that left has no part in the answer.
-    said.or_else(|failure| if failure.is_silent() { Ok(()) } else { Err(failure.code(ERROR)) })?;
-    if changes { Err(Failure::only_code(CHANGES)) } else { Ok(()) }
+    // A closed output pipe must not change the exit code.
+    printed.or_else(|failure| if failure.is_silent() { Ok(()) } else { Err(failure.code(EXIT_ERROR)) })?;
+    if changes { Err(Failure::only_code(EXIT_CHANGES)) } else { Ok(()) }
 }
 
-/// What would become of each slot.
-async fn foresee(client: &Client, name: &WorkloadName, spec: &WorkloadSpec) -> Result<Plan, ClientError> {
-    let answer = client.post_bytes(&format!("/v1/plans/{name}"), spec.encode().into()).await?;
-    serde_json::from_slice(&answer).map_err(|e| ClientError::Malformed(e.to_string()))
+/// Requests the planned action for each slot of a workload.
+async fn fetch_plan(client: &Client, name: &WorkloadName, spec: &WorkloadSpec) -> Result<Plan, ClientError> {
+    let response = client.post_bytes(&format!("/v1/plans/{name}"), spec.encode().into()).await?;
+    serde_json::from_slice(&response).map_err(|e| ClientError::Malformed(e.to_string()))
 }
 
-/// A word to whom deploys what no node can take now, and would not hear of it.
-pub async fn misgivings(client: &Client, name: &WorkloadName, spec: &WorkloadSpec) -> Option<String> {
-    let plan = foresee(client, name, spec).await.ok()?;
-    let nowhere: Vec<_> = plan.slots.iter().filter(|slot| slot.fate == Fate::Nowhere).collect();
-    let why = nowhere.first()?.why.as_deref().unwrap_or("no node can take it");
+/// Returns a warning if some replicas cannot be placed at present, which a deploy would not otherwise report.
+pub async fn placement_warning(client: &Client, name: &WorkloadName, spec: &WorkloadSpec) -> Option<String> {
+    let plan = fetch_plan(client, name, spec).await.ok()?;
+    let unplaced: Vec<_> = plan.slots.iter().filter(|slot| slot.fate == Fate::Nowhere).collect();
+    let why = unplaced.first()?.why.as_deref().unwrap_or("no node can take it");
     if spec.is_on_each_node() {
-        return Some(format!("not every node takes a replica now: {why}"));
+        return Some(format!("some nodes cannot run a replica yet: {why}"));
     }
-    let (count, all) = (nowhere.len(), spec.replicas);
-    Some(format!("{count} of {all} replicas are not placed now: {why}"))
+    let (count, all) = (unplaced.len(), spec.replicas);
+    Some(format!("{count} of {all} replicas cannot be placed yet: {why}"))
 }
 
-async fn ask(client: &Client, dir: &StateDir, args: &PlanArgs) -> Result<ToldAll, Failure> {
-    let Source { application, workloads, dropped } = prepare(client, dir, &args.source).await?;
+async fn plan_manifest(client: &Client, dir: &StateDir, args: &PlanArgs) -> Result<ManifestPlan, Failure> {
+    let PreparedManifest { application, workloads, dropped } = prepare(client, dir, &args.source).await?;
     let mut owners = shared::prepare(client, &workloads, &dropped).await?;
     references::warn_of_missing(client, &workloads).await;
-    let mut told = Vec::new();
+    let mut plans = Vec::new();
     for prepared in &workloads {
-        let mut plan = foresee(client, prepared.name(), &prepared.spec).await?;
-        // What concerns no slot, such as a route, is a change as well.
-        plan.changes |= !prepared.is_known();
-        let runs = prepared.known.as_ref().map(|known| rollout::running(known, prepared.state));
-        let mut fields = changes::between(runs.as_ref(), &prepared.spec);
-        if prepared.known.as_ref().is_some_and(|known| !known.deleted) {
-            fields.extend(changes::of_topics(&prepared.known_options, &prepared.options));
+        let mut plan = fetch_plan(client, prepared.name(), &prepared.spec).await?;
+        // Changes that affect no slot, such as a new route, also count.
+        plan.changes |= !prepared.is_unchanged();
+        let running_spec = prepared
+            .current_spec
+            .as_ref()
+            .map(|current| rollout::running_spec(current, prepared.rollout_state));
+        let mut fields = changes::between(running_spec.as_ref(), &prepared.spec);
+        if prepared.current_spec.as_ref().is_some_and(|current| !current.deleted) {
+            fields.extend(changes::of_topics(&prepared.current_options, &prepared.options));
         }
-        // What is granted is told of a new workload too.
-        fields.extend(uses::changes(&prepared.known_options, &prepared.options));
+        // Granted resources are listed for a new workload too.
+        fields.extend(uses::changes(&prepared.current_options, &prepared.options));
         // A shared store is shown once, with its first user.
         let is_used = |name: &SharedName| prepared.file.shared().iter().any(|used| used.name == *name);
         for owner in owners.extract_if(.., |owner| is_used(&owner.name)) {
             plan.changes |= !owner.is_unchanged;
             fields.extend(owner.changes());
         }
-        told.push(Told { plan, fields });
+        plans.push(WorkloadPlan { plan, fields });
     }
-    Ok(ToldAll { application, workloads: told, deleted: dropped })
+    Ok(ManifestPlan { application, workloads: plans, deleted: dropped })
 }
 
-fn text(Told { plan, fields }: &Told) -> String {
+fn format_plan(WorkloadPlan { plan, fields }: &WorkloadPlan) -> String {
     let name = &plan.workload;
     if !plan.changes && plan.fits {
         return format!("{name}: nothing would change\n");
@@ -109,15 +114,15 @@ fn text(Told { plan, fields }: &Told) -> String {
     let moving: Vec<&PlannedView> = plan.slots.iter().filter(|slot| slot.fate != Fate::Stays).collect();
     let mut text = format!("{name}: {}\n", summary(plan));
     if let Some(why) = &plan.refused {
-        text.push_str(&format!("It would be refused: {why}\n"));
+        text.push_str(&format!("The deployment would be rejected: {why}\n"));
     }
     if !moving.is_empty() {
         text.push('\n');
         text.push_str(&table(&["SLOT", "WHAT", "FROM", "TO", "WHY"], moving.into_iter().map(row).collect()));
     }
     if !fields.is_empty() {
-        let said = |text: &Option<String>| cell(text.as_deref().unwrap_or("-"), None);
-        let rows = fields.iter().map(|c| vec![cell(&*c.field, None), said(&c.from), said(&c.to)]);
+        let value_cell = |text: &Option<String>| cell(text.as_deref().unwrap_or("-"), None);
+        let rows = fields.iter().map(|c| vec![cell(&*c.field, None), value_cell(&c.from), value_cell(&c.to)]);
         text.push('\n');
         text.push_str(&table(&["FIELD", "NOW", "THEN"], rows.collect()));
     }
@@ -128,25 +133,25 @@ fn summary(plan: &Plan) -> String {
     let count = |fate| plan.slots.iter().filter(|slot| slot.fate == fate).count();
     let parts = [
         (count(Fate::Starts), "would start"),
-        (count(Fate::BeginsAnew), "would begin anew"),
+        (count(Fate::BeginsAnew), "would restart"),
         (count(Fate::Moves), "would move"),
-        (count(Fate::Ends), "would end"),
-        (count(Fate::Nowhere), "would find no node"),
-        (plan.unsought as usize, "more would start, their nodes not sought"),
+        (count(Fate::Ends), "would stop"),
+        (count(Fate::Nowhere), "could not be placed"),
+        (plan.unsought as usize, "more would start (placement not computed)"),
         (count(Fate::Stays), "would stay"),
     ];
-    let told = parts.iter().filter(|(count, _)| *count > 0).map(|(count, what)| format!("{count} {what}"));
-    let told = told.collect::<Vec<_>>().join(", ");
-    if told.is_empty() { "no replica would change".to_owned() } else { told }
+    let phrases = parts.iter().filter(|(count, _)| *count > 0).map(|(count, what)| format!("{count} {what}"));
+    let phrases = phrases.collect::<Vec<_>>().join(", ");
+    if phrases.is_empty() { "no replica would change".to_owned() } else { phrases }
 }
 
 fn row(slot: &PlannedView) -> Vec<Cell> {
     let (what, paint) = match slot.fate {
         Fate::Stays => ("stays", Paint::Dim),
         Fate::Starts => ("starts", Paint::Green),
-        Fate::BeginsAnew => ("begins anew", Paint::Yellow),
+        Fate::BeginsAnew => ("restarts", Paint::Yellow),
         Fate::Moves => ("moves", Paint::Yellow),
-        Fate::Ends => ("ends", Paint::Yellow),
+        Fate::Ends => ("stops", Paint::Yellow),
         Fate::Nowhere => ("no node", Paint::Red),
     };
     let node = |node: &Option<NodeRef>| node.as_ref().map_or("-".to_owned(), |node| node.name.clone());
@@ -189,6 +194,6 @@ mod tests {
             "0     starts  -     cloud",
             "1     starts  -     edge",
         ];
-        assert_eq!(text(&Told { plan, fields: Vec::new() }), lines.join("\n") + "\n");
+        assert_eq!(format_plan(&WorkloadPlan { plan, fields: Vec::new() }), lines.join("\n") + "\n");
     }
 }

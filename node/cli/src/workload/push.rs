@@ -1,4 +1,4 @@
-//! `push`: a component into a registry, as the tools of WebAssembly read it.
+//! `push`: uploads a component to a registry, in the format that WebAssembly tools read.
 
 use crate::args::PushArgs;
 use crate::output::{self, Format};
@@ -11,27 +11,27 @@ use serde::Serialize;
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Told {
+struct PushResult {
     reference: String,
     digest: String,
     size: usize,
 }
 
-/// Pushes a component, and prints by which digest it can be named.
+/// Pushes a component, and prints its reference with the digest.
 pub async fn run(args: PushArgs) -> Result<(), Failure> {
     let given = &args.reference;
     let malformed =
         |why: String| Failure::new(why).fix("write REGISTRY/NAME:TAG, as in localhost:5000/app:1");
     let reference: Reference = given.parse().map_err(|e| malformed(format!("the reference {given} {e}")))?;
     if reference.digest.is_some() {
-        return Err(malformed(format!("{given} has a digest, which only the registry's answer gives")));
+        return Err(malformed(format!("{given} must not include a digest: the registry assigns it")));
     }
     let Source::File(path) = Source::of(&args.component)? else {
         return Err(Failure::new(format!(
-            "{} is no file, and only files are pushed",
+            "{} is not a file, and only files can be pushed",
             args.component.display()
         ))
-        .fix("name the component that the build made, a .wasm file"));
+        .fix("specify the .wasm file that the build produced"));
     };
     let plain = args.registries.plain();
     let component = Component::read(&path, &plain).await?;
@@ -42,7 +42,7 @@ pub async fn run(args: PushArgs) -> Result<(), Failure> {
     let pushed = registry::push(&reference, component.bytes, &described, &plain).await?;
     let digest = pushed.digest;
     match args.output.format {
-        Format::Text => output::say(&format!("Pushed {}\n", reference.at(&digest))),
-        Format::Json => output::say_json(&Told { reference: reference.to_string(), digest, size }),
+        Format::Text => output::print(&format!("Pushed {}\n", reference.at(&digest))),
+        Format::Json => output::print_json(&PushResult { reference: reference.to_string(), digest, size }),
     }
 }

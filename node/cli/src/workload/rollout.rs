@@ -1,7 +1,7 @@
-//! `rollout`: how far a change is, and how to stop it, go on with it, or take it back.
+//! `rollout`: shows the progress of an update, and pauses, resumes or undoes it.
 
 use crate::args::{RolloutArgs, RolloutChangeArgs, RolloutCommand};
-use crate::client::naming::{no_workload, wanted};
+use crate::client::naming::{fetch_deployed_spec, workload_not_found};
 use crate::client::workloads::{describe, submit};
 use crate::output::{self, Format};
 use crate::signing;
@@ -16,29 +16,34 @@ use orbweave_trust::{Release, ReleaseStatement, Strict};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How often the node is asked.
-const INTERVAL: Duration = Duration::from_millis(200);
+/// Interval between polls of the node.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Does what was said.
+/// Runs a `rollout` subcommand.
 pub async fn run(client: &Client, dir: &StateDir, command: RolloutCommand) -> Result<(), Failure> {
     match command {
         RolloutCommand::Status(args) => status(client, args).await,
-        RolloutCommand::Pause(args) => pause(client, dir, args, true).await,
-        RolloutCommand::Resume(args) => pause(client, dir, args, false).await,
+        RolloutCommand::Pause(args) => set_paused(client, dir, args, true).await,
+        RolloutCommand::Resume(args) => set_paused(client, dir, args, false).await,
         RolloutCommand::Undo(args) => undo(client, dir, args).await,
     }
 }
 
-/// What a new generation takes over from the rollout before: what it can go back to, and
-/// where it runs the same, whether that is paused and how often it was tried.
-pub fn carry_on(rollout: &mut Rollout, run_key: Hash, known: &WorkloadSpec, shown: Option<&RolloutView>) {
-    let (before, state) = (known.rollout.as_ref(), shown.map(|shown| shown.state));
-    if known.deleted || known.run_key() != run_key {
-        rollout.previous = previous(known, state);
+/// Carries rollout state over to a new generation: the revision to roll back to and, if the revision is
+/// unchanged, the paused flag and the attempt count.
+pub fn inherit_state(
+    rollout: &mut Rollout,
+    run_key: Hash,
+    current: &WorkloadSpec,
+    view: Option<&RolloutView>,
+) {
+    let (before, state) = (current.rollout.as_ref(), view.map(|view| view.state));
+    if current.deleted || current.run_key() != run_key {
+        rollout.previous = rollback_target(current, state);
         return;
     }
     rollout.previous = before.and_then(|before| before.previous.clone());
-    rollout.proven = is_proven(before, shown);
+    rollout.proven = is_proven(before, view);
     let attempt = before.and_then(|before| before.attempt);
     rollout.attempt = match state {
         Some(RolloutState::RolledBack) => Some(attempt.unwrap_or(0) + 1),
@@ -49,51 +54,52 @@ pub fn carry_on(rollout: &mut Rollout, run_key: Hash, known: &WorkloadSpec, show
     };
 }
 
-/// Whether what runs had settled in all replicas, now or before an earlier change of something
-/// else: more of them then begin with it.
-pub fn is_proven(before: Option<&Rollout>, shown: Option<&RolloutView>) -> Option<bool> {
-    let shown = shown.filter(|shown| shown.state != RolloutState::RolledBack)?;
-    let settled = shown.state == RolloutState::Complete && shown.settled > 0;
+/// Returns `Some(true)` if the running revision has settled in all replicas, either in this generation or
+/// before an earlier unrelated change. Additional replicas then start with that revision.
+pub fn is_proven(before: Option<&Rollout>, view: Option<&RolloutView>) -> Option<bool> {
+    let view = view.filter(|view| view.state != RolloutState::RolledBack)?;
+    let settled = view.state == RolloutState::Complete && view.settled > 0;
     before.and_then(|before| before.proven).or(settled.then_some(true))
 }
 
-/// A change of one workload of an application alone: nothing else goes back with it, nor it
-/// with anything else.
-fn by_itself(part: Option<PartOf>) -> Option<PartOf> {
-    // A number that no other change has.
+/// Gives a workload its own application generation, so that its change is rolled back independently of the
+/// application's other workloads.
+fn with_own_generation(part: Option<PartOf>) -> Option<PartOf> {
+    // Use a number that no other change has.
     part.map(|part| PartOf { generation: output::now_ms().max(part.generation + 1), ..part })
 }
 
-/// What the next revision can go back to: what ran before, if it had come up, and else
-/// what that could have gone back to.
-fn previous(known: &WorkloadSpec, state: Option<RolloutState>) -> Option<Revision> {
+/// Returns the revision to which the next one can roll back: the current revision if its rollout completed,
+/// and otherwise the one before it.
+fn rollback_target(current: &WorkloadSpec, state: Option<RolloutState>) -> Option<Revision> {
     match state {
-        _ if known.deleted => None,
-        None | Some(RolloutState::Complete) => Some(known.revision()),
-        Some(_) => known.rollout.as_ref()?.previous.clone(),
+        _ if current.deleted => None,
+        None | Some(RolloutState::Complete) => Some(current.revision()),
+        Some(_) => current.rollout.as_ref()?.previous.clone(),
     }
 }
 
-/// What replicas run: of a generation that did not come up, with what the one before had.
-pub fn running(known: &WorkloadSpec, state: Option<RolloutState>) -> WorkloadSpec {
-    let previous = known.rollout.as_ref().and_then(|rollout| rollout.previous.clone());
+/// Returns the specification that the replicas actually run. After a rollback, it has the previous revision's
+/// settings.
+pub fn running_spec(current: &WorkloadSpec, state: Option<RolloutState>) -> WorkloadSpec {
+    let previous = current.rollout.as_ref().and_then(|rollout| rollout.previous.clone());
     match previous.filter(|_| state == Some(RolloutState::RolledBack)) {
-        Some(previous) => with(known.clone(), previous),
-        None => known.clone(),
+        Some(previous) => with_revision(current.clone(), previous),
+        None => current.clone(),
     }
 }
 
-/// What replicas run instead of a generation that did not come up, in words.
-pub fn what_runs_instead(workload: &WorkloadView, spec: &WorkloadSpec) -> Option<String> {
+/// Describes the revision that runs instead of a generation that was rolled back.
+pub fn describe_rollback(workload: &WorkloadView, spec: &WorkloadSpec) -> Option<String> {
     let previous = spec.rollout.as_ref()?.previous.as_ref();
     let previous = previous.filter(|previous| Some(previous.generation) == workload.rolled_back_to)?;
     let version = Release::read(&previous.release, &Strict).ok()?.version;
     let (runs, wanted) = (previous.generation, workload.generation);
-    Some(format!("version {version} of generation {runs}, since generation {wanted} did not come up"))
+    Some(format!("version {version} of generation {runs}, because generation {wanted} failed to start"))
 }
 
-/// The same workload, of which another revision runs.
-fn with(spec: WorkloadSpec, revision: Revision) -> WorkloadSpec {
+/// Returns `spec` with its revision replaced by `revision`.
+fn with_revision(spec: WorkloadSpec, revision: Revision) -> WorkloadSpec {
     let Revision { generation: _, release, need, env, call_time_ms, concurrency, health, links } = revision;
     WorkloadSpec { release, need, env, call_time_ms, concurrency, health, links, ..spec }
 }
@@ -101,18 +107,18 @@ fn with(spec: WorkloadSpec, revision: Revision) -> WorkloadSpec {
 async fn status(client: &Client, args: RolloutArgs) -> Result<(), Failure> {
     let deadline = Instant::now() + args.timeout.0;
     loop {
-        let known = describe(client, &args.name).await?.filter(|d| !d.workload.deleted);
-        let Some(known) = known else { return Err(no_workload(client, &args.name).await) };
-        let state = known.rollout.as_ref().map(|rollout| rollout.state);
-        let over = match state {
-            // The first generation has nothing to take the place of: it is to run.
-            None => known.workload.running >= known.workload.replicas,
+        let details = describe(client, &args.name).await?.filter(|d| !d.workload.deleted);
+        let Some(details) = details else { return Err(workload_not_found(client, &args.name).await) };
+        let state = details.rollout.as_ref().map(|rollout| rollout.state);
+        let is_finished = match state {
+            // The first generation replaces nothing, so it is finished once all replicas run.
+            None => details.workload.running >= details.workload.replicas,
             Some(state) => !matches!(state, RolloutState::Progressing | RolloutState::Paused),
         };
-        if over || !args.wait {
+        if is_finished || !args.wait {
             match args.output.format {
-                Format::Json => output::say_json(&known.rollout)?,
-                Format::Text => output::say(&format!("{}\n", text(&known)))?,
+                Format::Json => output::print_json(&details.rollout)?,
+                Format::Text => output::print(&format!("{}\n", format_status(&details)))?,
             }
             let failed = args.wait && state == Some(RolloutState::RolledBack);
             return if failed { Err(Failure::only_code(1)) } else { Ok(()) };
@@ -120,29 +126,37 @@ async fn status(client: &Client, args: RolloutArgs) -> Result<(), Failure> {
         if Instant::now() >= deadline {
             let name = &args.name;
             let fix = match state {
-                Some(RolloutState::Paused) => format!("go on with `orbweave rollout resume {name}`"),
-                None => format!("it goes on: see `orbweave why {name}`"),
+                Some(RolloutState::Paused) => format!("resume it with `orbweave rollout resume {name}`"),
+                None => format!("the rollout continues: see `orbweave why {name}`"),
                 _ => format!(
-                    "it goes on: see `orbweave why {name}`, or take it back with `orbweave rollout undo {name}`"
+                    "the rollout continues: see `orbweave why {name}`, or undo it with `orbweave rollout \
+                     undo {name}`"
                 ),
             };
-            return Err(Failure::new(format!("after {}: {}", Span(args.timeout.0), text(&known))).fix(fix));
+            return Err(Failure::new(format!(
+                "timed out after {}: {}",
+                Span(args.timeout.0),
+                format_status(&details)
+            ))
+            .fix(fix));
         }
-        tokio::time::sleep(INTERVAL).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
-/// A rollout in words.
-fn text(known: &Describe) -> String {
-    let (name, replicas) = (&known.workload.name, known.workload.replicas);
-    let Some(rollout) = &known.rollout else {
-        let WorkloadView { generation, running, .. } = known.workload;
+/// Formats the status of a workload's rollout.
+fn format_status(details: &Describe) -> String {
+    let (name, replicas) = (&details.workload.name, details.workload.replicas);
+    let Some(rollout) = &details.rollout else {
+        let WorkloadView { generation, running, .. } = details.workload;
         return match running < replicas {
             true => format!(
-                "{name}: {running} of {replicas} replicas run generation {generation}, and there is nothing to go back to"
+                "{name}: {running} of {replicas} replicas run generation {generation}, and there is no \
+                 previous revision"
             ),
             false => format!(
-                "{name}: nothing is rolled out: generation {generation} runs, and there is nothing to go back to"
+                "{name}: no rollout in progress: generation {generation} is running, and there is no \
+                 previous revision"
             ),
         };
     };
@@ -151,17 +165,20 @@ fn text(known: &Describe) -> String {
     match rollout.state {
         RolloutState::Complete => format!("{name}: generation {generation} is rolled out; {progress}"),
         RolloutState::Progressing => format!(
-            "{name}: generation {generation} takes the place of {previous}, {} at a time; {progress}",
+            "{name}: generation {generation} is replacing generation {previous}, {} at a time; {progress}",
             rollout.max_unavailable
         ),
         RolloutState::Paused => format!("{name}: generation {generation} is paused; {progress}"),
         RolloutState::RolledBack => {
-            format!("{name}: generation {generation} did not come up, and replicas run {previous} again")
+            format!(
+                "{name}: generation {generation} failed to start, and the replicas were rolled back to \
+                 generation {previous}"
+            )
         }
     }
 }
 
-async fn pause(
+async fn set_paused(
     client: &Client,
     dir: &StateDir,
     args: RolloutChangeArgs,
@@ -170,34 +187,34 @@ async fn pause(
     let operator = signing::operator_key(dir, args.operator_key.as_deref())?;
     let status: Status = client.get("/v1/status").await?;
     let name = &args.name;
-    let known = wanted(client, name).await?;
-    let under_way = known.rollout.clone().filter(|rollout| rollout.previous.is_some());
-    let Some(rollout) = under_way else {
-        return Err(Failure::new(format!("nothing of {name} is rolled out")).fix("deploy a change first"));
+    let current = fetch_deployed_spec(client, name).await?;
+    let in_progress = current.rollout.clone().filter(|rollout| rollout.previous.is_some());
+    let Some(rollout) = in_progress else {
+        return Err(Failure::new(format!("{name} has no rollout")).fix("deploy a change first"));
     };
     let state = describe(client, name).await?.and_then(|d| d.rollout).map(|rollout| rollout.state);
     if state == Some(RolloutState::RolledBack) && !paused {
         let attempt = Some(rollout.attempt.unwrap_or(0) + 1);
-        let generation = known.generation + 1;
+        let generation = current.generation + 1;
         let rollout = Some(Rollout { attempt, paused, ..rollout });
-        let part_of = by_itself(known.part_of.clone());
-        let spec = WorkloadSpec { generation, rollout, part_of, ..known };
+        let part_of = with_own_generation(current.part_of.clone());
+        let spec = WorkloadSpec { generation, rollout, part_of, ..current };
         submit(client, &operator, status.mesh, name, &spec).await?;
-        return output::say(&format!("Tries once more to roll {name} out, as generation {generation}\n"));
+        return output::print(&format!("Retrying the rollout of {name} as generation {generation}\n"));
     }
     if matches!(state, Some(RolloutState::RolledBack | RolloutState::Complete)) {
-        return Err(Failure::new(format!("the rollout of {name} is over"))
+        return Err(Failure::new(format!("the rollout of {name} has already finished"))
             .fix(format!("see `orbweave rollout status {name}`")));
     }
     if rollout.paused == paused {
-        let state = if paused { "is paused" } else { "goes on" };
-        return output::say(&format!("The rollout of {name} {state} already\n"));
+        let state = if paused { "paused" } else { "in progress" };
+        return output::print(&format!("The rollout of {name} is already {state}\n"));
     }
-    let generation = known.generation + 1;
-    let spec = WorkloadSpec { generation, rollout: Some(Rollout { paused, ..rollout }), ..known };
+    let generation = current.generation + 1;
+    let spec = WorkloadSpec { generation, rollout: Some(Rollout { paused, ..rollout }), ..current };
     submit(client, &operator, status.mesh, name, &spec).await?;
-    let done = if paused { "Paused the rollout of" } else { "Goes on with the rollout of" };
-    output::say(&format!("{done} {name}\n"))
+    let verb = if paused { "Paused the rollout of" } else { "Resumed the rollout of" };
+    output::print(&format!("{verb} {name}\n"))
 }
 
 async fn undo(client: &Client, dir: &StateDir, args: RolloutChangeArgs) -> Result<(), Failure> {
@@ -205,42 +222,47 @@ async fn undo(client: &Client, dir: &StateDir, args: RolloutChangeArgs) -> Resul
     let publisher = signing::publisher_key(dir, args.key.as_deref())?;
     let status: Status = client.get("/v1/status").await?;
     let name = &args.name;
-    let known = wanted(client, name).await?;
+    let current = fetch_deployed_spec(client, name).await?;
     let state = describe(client, name).await?.and_then(|d| d.rollout).map(|rollout| rollout.state);
-    let back = known.rollout.as_ref().and_then(|rollout| rollout.previous.clone());
-    let (Some(back), Some(rollout)) = (back, known.rollout.clone()) else {
-        return Err(Failure::new(format!("there is nothing that {name} could go back to"))
-            .fix("deploy what should run"));
+    let target = current.rollout.as_ref().and_then(|rollout| rollout.previous.clone());
+    let (Some(target), Some(rollout)) = (target, current.rollout.clone()) else {
+        return Err(Failure::new(format!("{name} has no previous revision to roll back to"))
+            .fix("deploy the version that you want to run"));
     };
     let now = Wall(output::now_ms());
     let read = |release: &[u8]| {
-        Release::read(release, &Strict).map_err(|e| Failure::new(format!("what ran before: {e}")))
+        Release::read(release, &Strict)
+            .map_err(|e| Failure::new(format!("cannot read the previous release: {e}")))
     };
-    let stated = read(&back.release)?;
-    let wanted = Revision { generation: back.generation, release: back.release.clone(), ..known.revision() };
-    if wanted == back && read(&known.release)?.blake3 == stated.blake3 {
-        return Err(Failure::new(format!("{name} went back already, to version {}", stated.version))
-            .fix("deploy what should run"));
+    let previous_release = read(&target.release)?;
+    let wanted =
+        Revision { generation: target.generation, release: target.release.clone(), ..current.revision() };
+    if wanted == target && read(&current.release)?.blake3 == previous_release.blake3 {
+        return Err(Failure::new(format!(
+            "{name} was already rolled back to version {}",
+            previous_release.version
+        ))
+        .fix("deploy the version that you want to run"));
     }
-    let version = stated.version.clone();
-    // Signed anew: nodes refuse a release that is older than one they know.
+    let version = previous_release.version.clone();
+    // Sign the release again, because nodes reject one that is older than a release they already have.
     let statement = ReleaseStatement {
         publisher: publisher.public(),
         sequence: now.0,
-        expires: now + signing::DEPLOY_LIFE,
-        ..stated
+        expires: now + signing::DEPLOY_VALIDITY,
+        ..previous_release
     };
-    let previous = previous(&known, state);
-    let before = back.generation;
+    let previous = rollback_target(&current, state);
+    let before = target.generation;
     let spec = WorkloadSpec {
-        generation: known.generation + 1,
-        part_of: by_itself(known.part_of.clone()),
+        generation: current.generation + 1,
+        part_of: with_own_generation(current.part_of.clone()),
         rollout: Some(Rollout { previous, paused: false, attempt: None, proven: None, ..rollout }),
-        ..with(known, Revision { release: statement.sign(&publisher), ..back })
+        ..with_revision(current, Revision { release: statement.sign(&publisher), ..target })
     };
     submit(client, &operator, status.mesh, name, &spec).await?;
     let generation = spec.generation;
-    output::say(&format!(
-        "{name} goes back to version {version}, which was generation {before}, as generation {generation}\n"
+    output::print(&format!(
+        "Rolling {name} back to version {version} (generation {before}), as generation {generation}\n"
     ))
 }

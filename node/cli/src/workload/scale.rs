@@ -1,9 +1,9 @@
-//! `scale`: another number of replicas of a workload, and nothing else.
+//! `scale`: changes only the number of replicas of a workload.
 
-use super::deploy::replicas;
+use super::deploy::format_replica_count;
 use super::{plan, rollout, wait};
 use crate::args::ScaleArgs;
-use crate::client::naming::wanted;
+use crate::client::naming::fetch_deployed_spec;
 use crate::client::workloads::{describe, submit};
 use crate::output::{self, Format};
 use crate::signing;
@@ -17,52 +17,52 @@ use serde::Serialize;
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Scaled<'a> {
+struct ScaleResult<'a> {
     workload: &'a WorkloadName,
     generation: u64,
     replicas: u32,
-    /// How many there were to be before.
+    /// The previous desired number of replicas.
     before: u32,
     unchanged: bool,
 }
 
-/// Says how many replicas there shall be, and what keeps those that no node can take.
+/// Sets the number of replicas, and reports why any of them cannot be placed.
 pub async fn run(client: &Client, dir: &StateDir, args: ScaleArgs) -> Result<(), Failure> {
     let operator = signing::operator_key(dir, args.operator_key.as_deref())?;
     let status: Status = client.get("/v1/status").await?;
     let name = &args.name;
-    let known = wanted(client, name).await?;
-    if known.is_on_each_node() {
-        return Err(Failure::new(format!("{name} has one replica on each node, and no number of them"))
-            .fix("give a number as `replicas` in its manifest, and deploy that"));
+    let current = fetch_deployed_spec(client, name).await?;
+    if current.is_on_each_node() {
+        return Err(Failure::new(format!("{name} runs one replica on each node, so it cannot be scaled"))
+            .fix("set `replicas` to a number in its manifest, and deploy that"));
     }
-    let (before, unchanged) = (known.replicas, known.replicas == args.replicas);
-    let spec = if unchanged { known } else { scaled(client, name, known, args.replicas).await? };
-    // Who waits is told by and by.
-    let misgivings = if args.wait { None } else { plan::misgivings(client, name, &spec).await };
+    let (before, unchanged) = (current.replicas, current.replicas == args.replicas);
+    let spec = if unchanged { current } else { scaled_spec(client, name, current, args.replicas).await? };
+    // With `--wait`, placement problems are reported during the wait.
+    let placement_warning = if args.wait { None } else { plan::placement_warning(client, name, &spec).await };
     if !unchanged {
         submit(client, &operator, status.mesh, name, &spec).await?;
     }
     let generation = spec.generation;
     if args.output.format == Format::Text {
-        output::say(&match unchanged {
-            true => format!("{name} has {} already\n", replicas(before)),
+        output::print(&match unchanged {
+            true => format!("{name} already has {}\n", format_replica_count(before)),
             false => {
                 format!(
                     "Scaled {name} from {} to {}, generation {generation}\n",
-                    replicas(before),
+                    format_replica_count(before),
                     args.replicas
                 )
             }
         })?;
     }
-    misgivings.iter().for_each(|text| output::note(text));
+    placement_warning.iter().for_each(|text| output::note(text));
     if args.wait {
         wait::until_running(client, name, generation, 0, args.timeout.0).await?;
     }
     match args.output.format {
         Format::Text => Ok(()),
-        Format::Json => output::say_json(&Scaled {
+        Format::Json => output::print_json(&ScaleResult {
             workload: name,
             generation,
             replicas: args.replicas,
@@ -72,23 +72,23 @@ pub async fn run(client: &Client, dir: &StateDir, args: ScaleArgs) -> Result<(),
     }
 }
 
-/// The next generation, with so many replicas.
-async fn scaled(
+/// Returns the next generation of a workload, with the given number of replicas.
+async fn scaled_spec(
     client: &Client,
     name: &WorkloadName,
-    known: WorkloadSpec,
+    current: WorkloadSpec,
     replicas: u32,
 ) -> Result<WorkloadSpec, Failure> {
-    let shown = describe(client, name).await?.and_then(|d| d.rollout);
-    let is_quarter = |max_unavailable: u32| max_unavailable == known.replicas.div_ceil(4);
-    let mut rollout = known.rollout.clone();
+    let view = describe(client, name).await?.and_then(|d| d.rollout);
+    let is_quarter = |max_unavailable: u32| max_unavailable == current.replicas.div_ceil(4);
+    let mut rollout = current.rollout.clone();
     if let Some(rollout) = &mut rollout {
-        rollout.proven = rollout::is_proven(Some(rollout), shown.as_ref());
+        rollout.proven = rollout::is_proven(Some(rollout), view.as_ref());
         if is_quarter(rollout.max_unavailable) {
-            // As where the manifest says nothing.
+            // Keep the default of a quarter of the replicas.
             rollout.max_unavailable = replicas.div_ceil(4);
         }
     }
-    // How it grows is said when it is handed in.
-    Ok(WorkloadSpec { generation: known.generation + 1, replicas, rollout, growth: None, ..known })
+    // `growth` is computed when the specification is submitted.
+    Ok(WorkloadSpec { generation: current.generation + 1, replicas, rollout, growth: None, ..current })
 }

@@ -1,4 +1,5 @@
-//! `secret`: values that only the nodes get which may run a workload that names them.
+//! `secret`: manages confidential values. A node receives a secret only if it may run a workload that names
+//! it.
 
 use crate::args::{SecretCommand, SecretRemoveArgs, SecretSetArgs};
 use crate::output::{self, Format, Paint, cell, table};
@@ -25,23 +26,23 @@ use tokio::time::{Instant, sleep};
 
 const ROUTE: &str = "/v1/secrets";
 /// How long `secret set` waits for copies on other nodes.
-const COPY_WAIT: Duration = Duration::from_secs(10);
-const COPY_POLL: Duration = Duration::from_millis(100);
+const COPY_TIMEOUT: Duration = Duration::from_secs(10);
+const COPY_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A row of `secret ls`.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Listed {
+struct SecretRow {
     #[serde(flatten)]
     secret: SecretView,
     copies: Option<u32>,
     copies_wanted: Option<u32>,
     nodes: Vec<String>,
-    /// The revoked key because of which workloads do not get the value.
+    /// The revoked key that causes the value to be withheld from workloads.
     revoked: Option<PublicKey>,
 }
 
-/// Does what was said.
+/// Runs a `secret` subcommand.
 pub async fn run(client: &Client, dir: &StateDir, command: SecretCommand) -> Result<(), Failure> {
     match command {
         SecretCommand::Set(args) => set(client, dir, args).await,
@@ -50,18 +51,18 @@ pub async fn run(client: &Client, dir: &StateDir, command: SecretCommand) -> Res
     }
 }
 
-/// Refuses a manifest that names a secret which is not set.
+/// Fails if a manifest names a secret that is not set.
 pub async fn check(client: &Client, uses: &Uses) -> Result<(), Failure> {
     for name in uses.secrets.keys() {
         if !is_set(client, name).await? {
             return Err(Failure::new(format!("`uses.secrets` names {name}, which is not set"))
-                .fix(format!("`orbweave secret set {name}` asks for its value")));
+                .fix(format!("run `orbweave secret set {name}`, which prompts for the value")));
         }
     }
     Ok(())
 }
 
-/// Whether a secret of this name has a value.
+/// Returns whether a secret with this name has a value.
 pub async fn is_set(client: &Client, name: &str) -> Result<bool, Failure> {
     Ok(find(client, name).await?.is_some_and(|secret| !secret.deleted))
 }
@@ -73,25 +74,29 @@ async fn set(client: &Client, dir: &StateDir, args: SecretSetArgs) -> Result<(),
     }
     if !args.value.is_empty() {
         return Err(Failure::new(
-            "a value on the command line stays in the shell's history, and other users see it",
+            "a value on the command line stays in the shell's history, and is visible to other users",
         )
-        .fix(format!("`orbweave secret set {name}` asks for it, or reads a pipe or --file")));
+        .fix(format!(
+            "run `orbweave secret set {name}` without the value: it prompts for it, or reads it from a pipe \
+             or --file"
+        )));
     }
     let operator = signing::operator_key(dir, args.operator_key.as_deref())?;
     let before = find(client, name).await?;
     let from = args.file.as_ref().map_or("the value".into(), |path| path.to_string_lossy());
-    let bytes =
-        read(name, args.file.as_deref()).map_err(|e| Failure::new(format!("cannot read {from}: {e}")))?;
+    let bytes = read_value(name, args.file.as_deref())
+        .map_err(|e| Failure::new(format!("cannot read {from}: {e}")))?;
     let salt: [u8; SALT_BYTES] = random_bytes().map_err(Failure::new)?;
-    let salted = [&salt, text_of(&bytes)?.as_bytes()].concat();
+    let salted = [&salt, decode_value(&bytes)?.as_bytes()].concat();
     let record = sign(client, &operator, name, before.as_ref(), Some(Hash::of(&salted))).await?;
     client.post_bytes(ROUTE, wire::encode(&SetSecret { record, salted }).into()).await?;
-    let users = before.as_ref().map(users).filter(|users| !users.is_empty());
-    let users = users.map(|users| format!("; it goes to {users} without a restart")).unwrap_or_default();
-    let copies = until_copied(client, name).await;
-    let kept = copies.as_ref().map(|c| format!("; {} on {}", count(c.copies), c.nodes.join(", ")));
-    let (version, kept) = (next_version(before.as_ref()), kept.unwrap_or_default());
-    output::say(&format!("Set the secret {name}, version {version}{kept}{users}\n"))?;
+    let users = before.as_ref().map(format_users).filter(|users| !users.is_empty());
+    let users = users.map(|users| format!("; it reaches {users} without a restart")).unwrap_or_default();
+    let copies = wait_for_copies(client, name).await;
+    let copies_text =
+        copies.as_ref().map(|c| format!("; {} on {}", format_copy_count(c.copies), c.nodes.join(", ")));
+    let (version, copies_text) = (next_version(before.as_ref()), copies_text.unwrap_or_default());
+    output::print(&format!("Set the secret {name}, version {version}{copies_text}{users}\n"))?;
     match copies {
         Some(copies) if copies.copies < copies.wanted => output::warn(&format!(
             "only {} of {} copies exist so far; the mesh keeps trying: see `orbweave secret ls`",
@@ -105,50 +110,53 @@ async fn set(client: &Client, dir: &StateDir, args: SecretSetArgs) -> Result<(),
     Ok(())
 }
 
-fn count(copies: u32) -> String {
+fn format_copy_count(copies: u32) -> String {
     if copies == 1 { "1 copy".to_owned() } else { format!("{copies} copies") }
 }
 
-/// The copies of every secret. A released node reports none.
-async fn copies(client: &Client) -> Result<Vec<SecretCopies>, Failure> {
+/// Fetches the copies of every secret. A node of an earlier release reports none.
+async fn fetch_copies(client: &Client) -> Result<Vec<SecretCopies>, Failure> {
     match client.get("/v1/secrets/copies").await {
         Err(ClientError::Refused(error)) if error.status == StatusCode::NOT_FOUND => Ok(Vec::new()),
         copies => Ok(copies?),
     }
 }
 
-/// Waits for the copies of a new value. None if the node does not report them.
-async fn until_copied(client: &Client, name: &str) -> Option<SecretCopies> {
-    let deadline = Instant::now() + COPY_WAIT;
+/// Waits until a new value has been copied to other nodes, or the timeout expires. Returns `None` if the node
+/// does not report copies.
+async fn wait_for_copies(client: &Client, name: &str) -> Option<SecretCopies> {
+    let deadline = Instant::now() + COPY_TIMEOUT;
     loop {
-        let found = copies(client).await.ok()?.into_iter().find(|copies| copies.name == name)?;
+        let found = fetch_copies(client).await.ok()?.into_iter().find(|copies| copies.name == name)?;
         if found.copies >= found.wanted || Instant::now() >= deadline {
             return Some(found);
         }
-        sleep(COPY_POLL).await;
+        sleep(COPY_POLL_INTERVAL).await;
     }
 }
 
 async fn remove(client: &Client, dir: &StateDir, args: SecretRemoveArgs) -> Result<(), Failure> {
     let name = &args.name;
     let operator = signing::operator_key(dir, args.operator_key.as_deref())?;
-    let has_value = copies(client).await?.iter().any(|copies| copies.name == *name);
-    let Some(known) = find(client, name).await?.filter(|known| !known.deleted || has_value) else {
+    let has_value = fetch_copies(client).await?.iter().any(|copies| copies.name == *name);
+    let Some(existing) = find(client, name).await?.filter(|existing| !existing.deleted || has_value) else {
         return Err(Failure::new(format!("no secret is called {name}")).fix("see `orbweave secret ls`"));
     };
-    if !known.used_by.is_empty() && !args.force {
-        return Err(Failure::new(format!("the secret {name} is used by {}", users(&known)))
-            .fix("first take it out of the manifest, or change the login by `orbweave provider set`; or add --force"));
+    if !existing.used_by.is_empty() && !args.force {
+        return Err(Failure::new(format!("the secret {name} is used by {}", format_users(&existing))).fix(
+            "first remove it from the manifest, or change the credentials with `orbweave provider set`; \
+                 or add --force",
+        ));
     }
-    let record = sign(client, &operator, name, Some(&known), None).await?;
+    let record = sign(client, &operator, name, Some(&existing), None).await?;
     client.post_bytes("/v1/records", record.into()).await?;
-    output::say(&format!("Deleted the secret {name}\n"))
+    output::print(&format!("Deleted the secret {name}\n"))
 }
 
 async fn list(client: &Client, format: Format) -> Result<(), Failure> {
-    let (known, copies) = (client.get::<Vec<SecretView>>(ROUTE).await?, copies(client).await?);
+    let (existing, copies) = (client.get::<Vec<SecretView>>(ROUTE).await?, fetch_copies(client).await?);
     let mut secrets = Vec::new();
-    for secret in known {
+    for secret in existing {
         let (name, copies) = (&secret.name, copies.iter().find(|copies| copies.name == secret.name));
         let revoked = copies.and_then(|copies| copies.revoked);
         if let Some(key) = revoked {
@@ -159,11 +167,14 @@ async fn list(client: &Client, format: Format) -> Result<(), Failure> {
             ));
         } else if secret.deleted {
             if !secret.used_by.is_empty() {
-                output::warn(&format!("the secret {name} is deleted, and still named by {}", users(&secret)));
+                output::warn(&format!(
+                    "the secret {name} is deleted, and still named by {}",
+                    format_users(&secret)
+                ));
             }
             continue;
         }
-        secrets.push(Listed {
+        secrets.push(SecretRow {
             copies: copies.map(|copies| copies.copies),
             copies_wanted: copies.map(|copies| copies.wanted),
             nodes: copies.map(|copies| copies.nodes.clone()).unwrap_or_default(),
@@ -171,7 +182,7 @@ async fn list(client: &Client, format: Format) -> Result<(), Failure> {
             secret: SecretView { deleted: false, ..secret },
         });
     }
-    let row = |listed: &Listed| {
+    let row = |listed: &SecretRow| {
         let secret = &listed.secret;
         let copies = match listed.copies.zip(listed.copies_wanted) {
             Some((copies, wanted)) if copies < wanted => {
@@ -192,18 +203,18 @@ async fn list(client: &Client, format: Format) -> Result<(), Failure> {
             cell(&secret.set_on, None),
             cell(here, None),
             copies,
-            cell(users(secret), None),
+            cell(format_users(secret), None),
         ]
     };
     match format {
-        Format::Json => output::say_json(&secrets),
+        Format::Json => output::print_json(&secrets),
         Format::Text if secrets.is_empty() => {
-            output::note("There are no secrets: `orbweave secret set NAME` makes one");
+            output::note("There are no secrets: create one with `orbweave secret set NAME`");
             Ok(())
         }
         Format::Text => {
             let header = ["NAME", "VERSION", "AGE", "SET ON", "ON THIS NODE", "COPIES", "USED BY"];
-            output::say(&table(&header, secrets.iter().map(row).collect()))
+            output::print(&table(&header, secrets.iter().map(row).collect()))
         }
     }
 }
@@ -222,7 +233,7 @@ async fn sign(
     let status: Status = client.get("/v1/status").await?;
     let zone = status.settings.map(|settings| settings.zone).unwrap_or_default();
     let body = Secret { version: next_version(before), hash, origin: status.node, zone }.encode();
-    // After the one that it replaces, also where this machine's clock is behind.
+    // The timestamp must be later than that of the replaced record, even if the local clock is behind.
     let wall = Wall(output::now_ms().max(before.map_or(0, |secret| secret.changed_ms + 1)));
     Ok(Record::sign(operator, status.mesh, RecordKind::SECRET, name, Hlc { wall, count: 0 }, body))
 }
@@ -231,11 +242,11 @@ fn next_version(before: Option<&SecretView>) -> u64 {
     before.map_or(0, |secret| secret.version).saturating_add(1)
 }
 
-fn users(secret: &SecretView) -> String {
+fn format_users(secret: &SecretView) -> String {
     secret.used_by.iter().map(WorkloadName::as_str).collect::<Vec<_>>().join(", ")
 }
 
-fn read(name: &str, file: Option<&Path>) -> io::Result<Vec<u8>> {
+fn read_value(name: &str, file: Option<&Path>) -> io::Result<Vec<u8>> {
     let source: Box<dyn Read> = match file.filter(|path| *path != "-") {
         Some(path) => Box::new(std::fs::File::open(path)?),
         None if io::stdin().is_terminal() => return prompt(name),
@@ -246,37 +257,39 @@ fn read(name: &str, file: Option<&Path>) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// One line, without an echo.
+/// Reads one line from the terminal without echoing it.
 fn prompt(name: &str) -> io::Result<Vec<u8>> {
     let (stdin, mut line) = (io::stdin(), String::new());
-    let usual = tcgetattr(&stdin)?;
-    let mut quiet = usual.clone();
-    quiet.local_modes = (usual.local_modes - LocalModes::ECHO) | LocalModes::ECHONL;
+    let original = tcgetattr(&stdin)?;
+    let mut quiet = original.clone();
+    quiet.local_modes = (original.local_modes - LocalModes::ECHO) | LocalModes::ECHONL;
     tcsetattr(&stdin, OptionalActions::Now, &quiet)?;
-    eprint!("Value of {name} (one line; for more use --file): ");
+    eprint!("Value of {name} (one line; for several lines use --file): ");
     let read = stdin.read_line(&mut line);
-    // Further lines that were pasted must not reach the shell.
-    tcsetattr(&stdin, OptionalActions::Flush, &usual)?;
+    // Discard any further pasted lines, so that they do not reach the shell.
+    tcsetattr(&stdin, OptionalActions::Flush, &original)?;
     read.map(|_| line.into_bytes())
 }
 
-/// The text in any form of Unicode. A single line loses the line end that `echo` and editors add.
-fn text_of(bytes: &[u8]) -> Result<String, Failure> {
-    let too_long = || Failure::new(format!("a secret has at most {}", words::bytes(VALUE_BYTES_MAX as u64)));
+/// Decodes a value from any Unicode encoding. Removes the line ending that `echo` and editors add, if the
+/// value is a single line.
+fn decode_value(bytes: &[u8]) -> Result<String, Failure> {
+    let too_long =
+        || Failure::new(format!("a secret can be at most {}", words::bytes(VALUE_BYTES_MAX as u64)));
     if bytes.len() > VALUE_BYTES_MAX {
         return Err(too_long());
     }
     let text = match str::from_utf8(bytes).ok().filter(|text| !text.contains('\0')) {
         Some(text) => text.trim_start_matches('\u{feff}').to_owned(),
-        // Its error would quote the value.
+        // Discard the decoder's error, which would quote the value.
         None => manifest::decode(bytes).map_err(|_| {
-            Failure::new("the value is no text in UTF-8 or UTF-16")
+            Failure::new("the value is not UTF-8 or UTF-16 text")
                 .fix("save it as UTF-8, or encode it: `base64 -w0 FILE | orbweave secret set NAME`")
         })?,
     };
     match text.trim_end_matches(['\r', '\n']) {
         _ if text.len() > VALUE_BYTES_MAX => Err(too_long()),
-        "" => Err(Failure::new("the value is empty").fix("give it on standard input, or with --file")),
+        "" => Err(Failure::new("the value is empty").fix("pass it on standard input, or with --file")),
         line if !line.contains('\n') => Ok(line.to_owned()),
         _ => Ok(text),
     }
@@ -289,12 +302,12 @@ mod tests {
     #[test]
     fn a_value_is_read_as_shells_and_editors_write_it() {
         for saved in [&b" ab"[..], b" ab\n", b"\xef\xbb\xbf ab\r\n", b"\xff\xfe \0a\0b\0\r\0\n\0"] {
-            assert_eq!(text_of(saved).unwrap(), " ab");
+            assert_eq!(decode_value(saved).unwrap(), " ab");
         }
-        assert_eq!(text_of(b"a\r\nb\n").unwrap(), "a\r\nb\n");
+        assert_eq!(decode_value(b"a\r\nb\n").unwrap(), "a\r\nb\n");
         for (bytes, why) in [(&b"\n"[..], "empty"), (b"battery\xe9", "base64"), (&[b'a'; 40_000], "at most")]
         {
-            let error = text_of(bytes).unwrap_err().to_string();
+            let error = decode_value(bytes).unwrap_err().to_string();
             assert!(error.contains(why) && !error.contains("battery"), "{error}");
         }
     }

@@ -1,4 +1,4 @@
-//! What a workload may use of the world outside the mesh, in words.
+//! Formats a workload's `uses`: the resources outside the mesh that it may access.
 
 use super::changes::Change;
 use orbweave_api::uses::{ContainerView, StoreView, UsesView};
@@ -8,51 +8,52 @@ use orbweave_input::words;
 use orbweave_model::uses::{ContainerUse, Destination, MESH, StoreUse, Uses};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Where values of `wasi:config` stand.
-const CONFIG: &str = "spec.uses.config.";
+/// Manifest path prefix of `wasi:config` values.
+const CONFIG_PREFIX: &str = "spec.uses.config.";
 
-/// What `deploy` says of it, after a semicolon; nothing where nothing is asked for.
-pub fn in_words(options: &WorkloadOptions) -> String {
+/// Formats the granted resources for the output of `deploy`, starting with a semicolon. Returns an empty
+/// string if there are none.
+pub fn format_summary(options: &WorkloadOptions) -> String {
     let Some(uses) = &options.uses else { return String::new() };
     let named = [
         ("config", uses.config.keys().cloned().collect::<Vec<_>>()),
-        ("http", texts(&uses.http)),
-        ("tcp", texts(&uses.tcp)),
+        ("http", format_destinations(&uses.http)),
+        ("tcp", format_destinations(&uses.tcp)),
         ("keyvalue", uses.stores.keys().cloned().collect()),
         ("blobstore", uses.containers.keys().cloned().collect()),
         ("files", uses.files.keys().cloned().collect()),
         ("secrets", uses.secrets.keys().cloned().collect()),
     ];
     let named = named.iter().filter(|(_, names)| !names.is_empty());
-    let named: Vec<_> = named.map(|(what, names)| format!("{what} {}", names.join(", "))).collect();
+    let named: Vec<_> = named.map(|(kind, names)| format!("{kind} {}", names.join(", "))).collect();
     if named.is_empty() { String::new() } else { format!("; may use {}", named.join("; ")) }
 }
 
-/// What differs, by the names of a manifest.
-pub fn changes(known: &WorkloadOptions, wanted: &WorkloadOptions) -> Vec<Change> {
-    let [known, wanted] = [known, wanted].map(|options| {
-        let mut all = options.uses.as_ref().map(fields).unwrap_or_default();
+/// Returns the fields that differ between the current and the new options, named by their manifest paths.
+pub fn changes(current: &WorkloadOptions, wanted: &WorkloadOptions) -> Vec<Change> {
+    let [current, wanted] = [current, wanted].map(|options| {
+        let mut all = options.uses.as_ref().map(manifest_fields).unwrap_or_default();
         all.extend(
             options.across_zones.map(|across| ("spec.uses.*.acrossZones".to_owned(), across.to_string())),
         );
         all
     });
-    let names: BTreeSet<&String> = known.keys().chain(wanted.keys()).collect();
-    let differs = names.into_iter().filter(|name| known.get(*name) != wanted.get(*name));
+    let names: BTreeSet<&String> = current.keys().chain(wanted.keys()).collect();
+    let differs = names.into_iter().filter(|name| current.get(*name) != wanted.get(*name));
     let change = |field: &String| {
-        let (from, to) = (known.get(field).cloned(), wanted.get(field).cloned());
-        if !field.starts_with(CONFIG) {
+        let (from, to) = (current.get(field).cloned(), wanted.get(field).cloned());
+        if !field.starts_with(CONFIG_PREFIX) {
             return Change { field: field.clone(), from, to };
         }
-        // As with variables: plans end up in logs.
-        let then = if from.is_some() { "(another value)" } else { "(set)" };
-        Change { field: field.clone(), from: from.map(|_| "(set)".into()), to: to.map(|_| then.into()) }
+        // Hide the values, as for environment variables: plans end up in logs.
+        let new_value = if from.is_some() { "(another value)" } else { "(set)" };
+        Change { field: field.clone(), from: from.map(|_| "(set)".into()), to: to.map(|_| new_value.into()) }
     };
     differs.map(change).collect()
 }
 
-/// What `describe` says of it, a line each.
-pub fn lines(view: &UsesView) -> Vec<String> {
+/// Formats the granted resources for the output of `describe`, one per line.
+pub fn format_lines(view: &UsesView) -> Vec<String> {
     let mut lines: Vec<_> =
         view.config.iter().map(|(name, value)| format!("config {name}={value}")).collect();
     lines.extend(view.http.iter().map(|to| format!("http {to}")));
@@ -66,7 +67,7 @@ pub fn lines(view: &UsesView) -> Vec<String> {
         let mesh = mesh.map(words::bytes);
         let places =
             [("mesh ", &mesh), ("folder ", folder), ("", s3), ("region ", region), ("login ", secret)];
-        format!("blobstore {name}: {}", place_text(places))
+        format!("blobstore {name}: {}", location_text(places))
     }));
     lines.extend(
         view.files.iter().map(|(path, file)| format!("files {path}: {}", files_text(file.scratch_bytes))),
@@ -75,12 +76,12 @@ pub fn lines(view: &UsesView) -> Vec<String> {
     lines
 }
 
-fn fields(uses: &Uses) -> BTreeMap<String, String> {
+fn manifest_fields(uses: &Uses) -> BTreeMap<String, String> {
     let mut fields: BTreeMap<_, _> =
-        uses.config.iter().map(|(name, value)| (format!("{CONFIG}{name}"), value.clone())).collect();
+        uses.config.iter().map(|(name, value)| (format!("{CONFIG_PREFIX}{name}"), value.clone())).collect();
     for (name, destinations) in [("http", &uses.http), ("tcp", &uses.tcp)] {
         if !destinations.is_empty() {
-            fields.insert(format!("spec.uses.{name}"), texts(destinations).join(", "));
+            fields.insert(format!("spec.uses.{name}"), format_destinations(destinations).join(", "));
         }
     }
     let (stores, containers) = (uses.stores.iter(), uses.containers.iter());
@@ -93,12 +94,15 @@ fn fields(uses: &Uses) -> BTreeMap<String, String> {
     fields.extend(uses.secrets.iter().map(|(name, used)| {
         let header = used.header.as_ref().map(|header| format!(", in {header}")).unwrap_or_default();
         let plain = if used.plain_http { ", also without TLS" } else { "" };
-        (format!("spec.uses.secrets.{name}"), secret_text(&texts(&used.hosts)) + plain + &header)
+        (
+            format!("spec.uses.secrets.{name}"),
+            secret_text(&format_destinations(&used.hosts)) + plain + &header,
+        )
     }));
     fields
 }
 
-/// Where a store is.
+/// Formats the provider of a store, with its size limit and TTL.
 pub fn store_provider(store: &StoreUse) -> String {
     let size = store.bytes_max.map(|bytes| format!(" {}", words::bytes(bytes)));
     let ttl = store.lifetime_ms.map(|ms| format!(", ttl {}", words::age(ms)));
@@ -107,17 +111,17 @@ pub fn store_provider(store: &StoreUse) -> String {
         + &ttl.unwrap_or_default()
 }
 
-/// Where a container is.
+/// Formats the provider of a container.
 pub fn container_provider(ContainerUse { mesh, folder, s3, region, secret, .. }: &ContainerUse) -> String {
     let mesh = mesh.map(words::bytes);
-    place_text([("mesh ", &mesh), ("folder ", folder), ("", s3), ("region ", region), ("login ", secret)])
+    location_text([("mesh ", &mesh), ("folder ", folder), ("", s3), ("region ", region), ("login ", secret)])
 }
 
 fn secret_text(hosts: &[String]) -> String {
     if hosts.is_empty() { "its value".to_owned() } else { format!("a placeholder for {}", hosts.join(", ")) }
 }
 
-fn texts(destinations: &[Destination]) -> Vec<String> {
+fn format_destinations(destinations: &[Destination]) -> Vec<String> {
     destinations.iter().map(ToString::to_string).collect()
 }
 
@@ -127,15 +131,16 @@ fn store_text(url: Option<&str>, secret: Option<&str>) -> String {
     format!("{place}{login}")
 }
 
-/// What is at a path.
+/// Describes the files at a mount path: scratch space of the given size, or else read-only files bundled with
+/// the component.
 fn files_text(scratch_bytes: Option<u64>) -> String {
-    let travel = || "travels with the component, read-only".to_owned();
-    scratch_bytes.map_or_else(travel, |bytes| format!("scratch, {}", Memory(bytes)))
+    let bundled = || "bundled with the component, read-only".to_owned();
+    scratch_bytes.map_or_else(bundled, |bytes| format!("scratch, {}", Memory(bytes)))
 }
 
-/// Where a container is, by what is known of it.
-fn place_text(parts: [(&str, &Option<String>); 5]) -> String {
-    let parts = parts.into_iter().filter_map(|(what, value)| Some(format!("{what}{}", value.as_ref()?)));
+/// Joins the parts of a container's location that are set, each after its prefix.
+fn location_text(parts: [(&str, &Option<String>); 5]) -> String {
+    let parts = parts.into_iter().filter_map(|(prefix, value)| Some(format!("{prefix}{}", value.as_ref()?)));
     parts.collect::<Vec<_>>().join(", ")
 }
 
@@ -145,9 +150,9 @@ mod tests {
     use orbweave_model::uses::FileUse;
 
     #[test]
-    fn what_is_granted_is_told_by_name_and_values_are_not() {
+    fn granted_resources_are_listed_by_name_without_values() {
         let (mut options, mut uses) = (WorkloadOptions::default(), Uses::default());
-        assert_eq!(in_words(&options), "");
+        assert_eq!(format_summary(&options), "");
         uses.config.insert("region".into(), "eu-central".into());
         uses.http = vec!["api.example.com".parse().unwrap(), "*.internal:8443".parse().unwrap()];
         uses.stores.insert("default".into(), StoreUse::default());
@@ -158,15 +163,15 @@ mod tests {
         scratch.bytes_max = Some(64 << 20);
         uses.files = [("/tmp".into(), scratch), ("/assets".into(), FileUse::default())].into();
         options.uses = Some(uses);
-        let said = "; may use config region; http api.example.com, *.internal:8443; keyvalue default; \
+        let summary = "; may use config region; http api.example.com, *.internal:8443; keyvalue default; \
                     blobstore images; files /assets, /tmp";
-        assert_eq!(in_words(&options), said);
+        assert_eq!(format_summary(&options), summary);
         let changes = changes(&WorkloadOptions::default(), &options);
         let changes: Vec<_> = changes.iter().map(|c| (&*c.field, c.to.as_deref().unwrap())).collect();
         let expected = [
             ("spec.uses.blobstore.images", "https://s3.internal/b, login s3-key"),
             ("spec.uses.config.region", "(set)"),
-            ("spec.uses.files./assets", "travels with the component, read-only"),
+            ("spec.uses.files./assets", "bundled with the component, read-only"),
             ("spec.uses.files./tmp", "scratch, 64Mi"),
             ("spec.uses.http", "api.example.com, *.internal:8443"),
             ("spec.uses.keyvalue.default", "memory"),

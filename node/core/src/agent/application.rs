@@ -1,16 +1,17 @@
-//! Applications: workloads that are deployed, changed and taken back as one.
+//! Applications: groups of workloads that are deployed, updated and rolled back together.
 //!
-//! Each workload is placed and rolled out by itself. All that one change of an application brought has the
-//! number of that change: where the rollout of one of them fails, the others go back too. Every node decides so
-//! by claims, and alike. A workload that is new has nothing to go back to, and takes no other along.
+//! Each workload is placed and rolled out independently. All workloads updated by one change of an
+//! application carry the number of that change, and if the rollout of one fails, the others are rolled back
+//! too. Every node reaches the same decision from the claims. A new workload has no previous revision, so its
+//! failure does not roll back the others.
 
 use super::Agent;
 use crate::catalogue::Catalogue;
 use crate::workload::WorkloadSpec;
 use orbweave_model::{NodeId, WorkloadName};
 
-/// The other workloads that the same change of an application brought.
-fn changed_with<'a>(
+/// Returns the other workloads that were updated by the same change of an application.
+fn changed_together<'a>(
     catalogue: &'a Catalogue,
     name: &'a WorkloadName,
     spec: &'a WorkloadSpec,
@@ -23,8 +24,9 @@ fn changed_with<'a>(
 }
 
 impl Agent {
-    /// Another one of these whose rollout failed, and the first holder that says so.
-    pub(super) fn what_failed_beside(
+    /// Finds another workload of the same application change whose rollout failed. Returns it with the first
+    /// holder that reported the failure.
+    pub(super) fn find_failed_sibling(
         &self,
         catalogue: &Catalogue,
         name: &WorkloadName,
@@ -32,14 +34,15 @@ impl Agent {
     ) -> Option<(WorkloadName, NodeId)> {
         let failed = |other: &WorkloadName| {
             let mark = catalogue.workloads().get(other)?.mark();
-            Some((other.clone(), self.rollouts.get(other)?.failed(mark)?))
+            Some((other.clone(), self.rollouts.get(other)?.failed_on(mark)?))
         };
-        changed_with(catalogue, name, spec).find_map(failed)
+        changed_together(catalogue, name, spec).find_map(failed)
     }
 
-    /// A rollout failed: whatever came by the same change is evaluated.
-    pub(super) fn touch_what_changed_with(&mut self, catalogue: &Catalogue, name: &WorkloadName) {
+    /// Schedules the other workloads of the same application change for evaluation. Called when a rollout
+    /// fails.
+    pub(super) fn touch_siblings(&mut self, catalogue: &Catalogue, name: &WorkloadName) {
         let Some(desired) = catalogue.workloads().get(name) else { return };
-        self.changes.touched.extend(changed_with(catalogue, name, &desired.spec).cloned());
+        self.changes.touched.extend(changed_together(catalogue, name, &desired.spec).cloned());
     }
 }

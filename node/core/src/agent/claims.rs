@@ -1,5 +1,5 @@
-//! The claims by which other nodes know which slots are assigned to this one. A claim is published once a turn,
-//! however many slots of its workload changed, and again where others believe something else.
+//! Publishes the claims that declare which slots this node holds. A claim is published once per processing
+//! step, however many slots of its workload changed, and is republished if peers have an incorrect version.
 
 use super::{Agent, AssignedSlot};
 use crate::catalogue::Catalogue;
@@ -11,28 +11,30 @@ use orbweave_model::{Mono, NodeId, SlotRange, WorkloadName};
 use orbweave_scheduler::rivals::Phase;
 use std::time::Duration;
 
-/// A node with at least so many slots of a workload publishes progress for several of them together.
-const BATCHED_FROM: u32 = 8;
-/// The first of them waits so long for others.
+/// Minimum number of local slots of a workload at which progress updates are batched.
+const BATCH_THRESHOLD: u32 = 8;
+/// Time for which a batched progress update waits for further updates.
 const BATCH_DELAY: Duration = Duration::from_millis(100);
-/// Between two contradictions of what others believe of one workload.
-const CONTRADICTION_INTERVAL: Duration = Duration::from_secs(5);
-/// How far above the epochs that this node has seen an offer may put the epoch of a claim.
+/// Minimum interval between two corrections of this node's claim on one workload.
+const CORRECTION_INTERVAL: Duration = Duration::from_secs(5);
+/// Maximum amount by which an offer may raise a claim's epoch above the highest epoch that this node has
+/// seen.
 const EPOCH_LEAD_MAX: u64 = 1_024;
 
-/// A claim that is to be published.
+/// A claim waiting to be published.
 #[derive(Debug)]
 pub(crate) struct PendingClaim {
-    /// When.
+    /// When to publish the claim.
     pub(super) due: Mono,
-    /// What follows once it is durable.
-    pub after: Vec<AfterCommit>,
-    /// Whether others believe something else: then it is news though this node published the same before.
-    pub contradicts: bool,
+    /// Actions to run once the claim is durable.
+    pub after_commit: Vec<AfterCommit>,
+    /// Whether the claim corrects a wrong version that peers hold, and so must be published even if it is
+    /// unchanged.
+    pub is_correction: bool,
 }
 
 impl Agent {
-    /// Takes up again what this node held before it was restarted.
+    /// Restores the slots that this node held before it restarted.
     pub fn resume(&mut self, ctx: &Context, catalogue: &Catalogue) {
         for (name, holders) in catalogue.claims() {
             let Some(claim) = holders.get(&ctx.me).filter(|claim| !claim.is_empty()) else { continue };
@@ -50,7 +52,7 @@ impl Agent {
         }
     }
 
-    /// Claims slots that a placer offered. It gets its answer once the claim is durable.
+    /// Claims offered slots. The placer receives its response once the claim is durable.
     pub fn claim(
         &mut self,
         ctx: &Context,
@@ -67,62 +69,63 @@ impl Agent {
             self.slots.insert((name.clone(), number), slot);
         }
         let claimed = AfterCommit::Claimed { workload: name.clone(), slots };
-        let answer =
-            AfterCommit::Answer { to: from, offer: offer.id, workload: name.clone(), slot: offer.slot };
-        self.publish_claim(ctx, name).after.extend([claimed, answer]);
+        let respond =
+            AfterCommit::AcceptOffer { to: from, offer: offer.id, workload: name.clone(), slot: offer.slot };
+        self.publish_claim(ctx, name).after_commit.extend([claimed, respond]);
     }
 
-    /// The claim on these slots is durable: instances may start.
+    /// Marks the claim on these slots as durable, which allows their instances to start.
     pub fn on_claimed(&mut self, ctx: &mut Context, name: &WorkloadName, slots: SlotRange) {
         for number in slots.start..slots.end {
             let Some(slot) = self.slots.get_mut(&(name.clone(), number)) else { continue };
             slot.staged = false;
-            let text = format!("{name}/{number} is claimed");
+            let text = format!("claimed {name}/{number}");
             ctx.notify(Event::new(EventKind::Claim, text).of(name).slot(number).epoch(slot.epoch));
             self.changes.touched.insert(name.clone());
         }
     }
 
-    /// Publishes the claim on a workload's slots at the end of this turn.
+    /// Schedules this node's claim on a workload to be published at the end of the current processing step.
     pub fn publish_claim(&mut self, ctx: &Context, name: &WorkloadName) -> &mut PendingClaim {
         self.publish_claim_at(name, ctx.now.mono)
     }
 
-    /// The same after an instance started: where many are about to, once for several of them.
+    /// Schedules the claim for publication after an instance has started. If the node holds many slots of the
+    /// workload, several updates are batched.
     pub(super) fn publish_progress(&mut self, ctx: &Context, name: &WorkloadName) {
-        let delay = if self.held(name) < BATCHED_FROM { Duration::ZERO } else { BATCH_DELAY };
+        let delay = if self.held_count(name) < BATCH_THRESHOLD { Duration::ZERO } else { BATCH_DELAY };
         self.publish_claim_at(name, ctx.now.mono + delay);
     }
 
     fn publish_claim_at(&mut self, name: &WorkloadName, due: Mono) -> &mut PendingClaim {
-        let new = || PendingClaim { due, after: Vec::new(), contradicts: false };
+        let new = || PendingClaim { due, after_commit: Vec::new(), is_correction: false };
         let pending = self.pending_claims.entry(name.clone()).or_insert_with(new);
         pending.due = pending.due.min(due);
         pending
     }
 
-    /// Others hold a claim for this node's that is not: it published it in a life that it forgot, or another
-    /// process with its key did. They get the true one.
-    pub fn contradict(&mut self, ctx: &Context, name: &WorkloadName) {
-        if self.may_contradict(ctx, name) {
-            self.publish_claim(ctx, name).contradicts = true;
+    /// Republishes the correct claim when peers hold a wrong one under this node's key. The wrong claim comes
+    /// from an incarnation that is missing from the store, or from another process with the same key.
+    pub fn correct_claim(&mut self, ctx: &Context, name: &WorkloadName) {
+        if self.try_start_correction(ctx, name) {
+            self.publish_claim(ctx, name).is_correction = true;
         }
     }
 
-    /// Whether what others believe of a workload here may be contradicted now: at a bounded rate, or two
-    /// processes with one key would contradict each other without end.
-    pub fn may_contradict(&mut self, ctx: &Context, name: &WorkloadName) -> bool {
+    /// Returns whether a correction for this workload may be published now, and if so records the time.
+    /// Without this rate limit, two processes with the same key would correct each other forever.
+    pub fn try_start_correction(&mut self, ctx: &Context, name: &WorkloadName) -> bool {
         let now = ctx.now.mono;
-        self.contradicted.retain(|_, last| *last + CONTRADICTION_INTERVAL > now);
-        !self.contradicted.contains_key(name) && self.contradicted.insert(name.clone(), now).is_none()
+        self.last_correction.retain(|_, last| *last + CORRECTION_INTERVAL > now);
+        !self.last_correction.contains_key(name) && self.last_correction.insert(name.clone(), now).is_none()
     }
 
-    /// The claims to publish now.
+    /// Removes and returns the claims that are due for publication.
     pub fn take_due_claims(&mut self, now: Mono) -> Vec<(WorkloadName, PendingClaim)> {
         self.pending_claims.extract_if(.., |_, pending| pending.due <= now).collect()
     }
 
-    /// Which slots of a workload are assigned to this node, as its claim says it.
+    /// Builds this node's claim on a workload from the slots assigned to it.
     pub fn claim_of(&self, name: &WorkloadName) -> Claim {
         Claim::of(self.slots_of(name).map(|(number, slot)| {
             let generation = slot.current.as_ref().map(|instance| instance.generation);
@@ -132,7 +135,7 @@ impl Agent {
     }
 }
 
-/// The epoch of the claim on a slot that is offered.
+/// Returns the epoch with which to claim an offered slot.
 fn next_epoch(catalogue: &Catalogue, offer: &Offer, slot: u32) -> u64 {
     let seen = catalogue.epoch_seen(&offer.workload, slot);
     let epoch = offer.epoch_seen.min(seen.saturating_add(EPOCH_LEAD_MAX)).max(seen).saturating_add(1);

@@ -1,10 +1,12 @@
-//! This node as a host of work. A slot that it is offered is [admitted](admission) and claimed, and its
-//! [instances] run what is wanted: a [review] says which slots it keeps, and a [rollout] which revision each
-//! runs. [Claims](claims) tell others how far they are. A slot [yields](yielding) that should be elsewhere, and
-//! ends here once another node runs it. Components are [prefetched](prefetch) for failovers and for other nodes.
+//! The node agent: manages the slots and instances on this node.
 //!
-//! What decides reads the rest of the node through a [view], and changes nothing. What changes the agent gets
-//! such a decision, and says [what follows](Changes) for other parts.
+//! An offered slot is [admitted](admission) and claimed, and its [instances] are started. A [review] decides
+//! which slots the node keeps, and a [rollout] which revision each slot runs. [Claims](claims) report the
+//! state of the slots to other nodes. A slot that belongs elsewhere [yields](yielding), and stops here once
+//! another node runs it. Components are [prefetched](prefetch) for failovers and for other nodes.
+//!
+//! Methods that make decisions read the rest of the node through a [view] and have no side effects. Methods
+//! that apply a decision record the follow-up work for other subsystems in [`Changes`].
 
 mod admission;
 mod application;
@@ -18,9 +20,9 @@ mod slot;
 pub(crate) mod view;
 mod yielding;
 
-pub(crate) use admission::Response;
+pub(crate) use admission::OfferDecision;
 pub(crate) use claims::PendingClaim;
-pub(crate) use review::Fate;
+pub(crate) use review::SlotAction;
 pub(crate) use slot::AssignedSlot;
 
 use orbweave_model::{Hash, Mono, Resources, WorkloadName};
@@ -30,35 +32,36 @@ use progress::RolloutState;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
-/// A workload and the number of one of its slots.
+/// A workload name and a slot number.
 pub(crate) type Slot = (WorkloadName, u32);
 
-/// What this node holds and runs.
+/// The slots that this node holds and the instances that it runs.
 pub(crate) struct Agent {
-    /// The slots that are assigned to this node, those included whose claim is not durable yet.
+    /// Slots assigned to this node, including those whose claim is not yet durable.
     slots: BTreeMap<Slot, AssignedSlot>,
-    /// None of them is due before.
+    /// Lower bound on the next deadline of any slot.
     next_due: Mono,
-    /// How many instances this node began in all its lives: each has a number of its own.
-    instances: u64,
-    /// Workloads that failed here: how often, and until when none of their slots is accepted.
+    /// Number of instances that this node has started, across restarts. Used to assign unique instance IDs.
+    instances_started: u64,
+    /// For each workload that failed on this node: the number of times, and the time until which its slots
+    /// are refused.
     backing_off: BTreeMap<WorkloadName, (u32, Mono)>,
-    /// Components that are being fetched for slots of a workload.
+    /// Components being fetched for slots, each with the workload that needs it.
     fetching: BTreeSet<(Hash, WorkloadName)>,
     prefetches: BTreeMap<Hash, Prefetch>,
     rollouts: BTreeMap<WorkloadName, RolloutState>,
     pending_claims: BTreeMap<WorkloadName, PendingClaim>,
-    /// When this node last contradicted what others believe of a workload here.
-    contradicted: BTreeMap<WorkloadName, Mono>,
+    /// For each workload, when this node last published a correction of its claim.
+    last_correction: BTreeMap<WorkloadName, Mono>,
     changes: Changes,
 }
 
-/// What others have to do after the agent changed something.
+/// Follow-up work that the agent's changes cause for other subsystems.
 #[derive(Debug, Default)]
 pub(crate) struct Changes {
     /// Workloads to evaluate.
     pub touched: BTreeSet<WorkloadName>,
-    /// Components to fetch, in this order, after all that was emitted before.
+    /// Components to fetch, in this order, after all outputs emitted so far.
     pub fetches: Vec<Fetch>,
 }
 
@@ -71,86 +74,87 @@ pub(crate) struct Fetch {
 }
 
 impl Agent {
-    /// An agent without slots, on a node that began so many instances before.
+    /// Creates an agent without slots. `instances` is the number of instances that the node started before.
     pub fn new(now: Mono, instances: u64) -> Self {
         Self {
             slots: BTreeMap::new(),
             next_due: now,
-            instances,
+            instances_started: instances,
             backing_off: BTreeMap::new(),
             fetching: BTreeSet::new(),
             prefetches: BTreeMap::new(),
             rollouts: BTreeMap::new(),
             pending_claims: BTreeMap::new(),
-            contradicted: BTreeMap::new(),
+            last_correction: BTreeMap::new(),
             changes: Changes::default(),
         }
     }
 
-    /// What changed since this was asked last.
+    /// Returns and clears the changes accumulated since the previous call.
     pub fn take_changes(&mut self) -> Changes {
         std::mem::take(&mut self.changes)
     }
 
-    /// When it wants to act next.
-    pub fn due(&self) -> Mono {
+    /// Returns the time at which the agent next has work to do.
+    pub fn next_deadline(&self) -> Mono {
         let claims = self.pending_claims.values().map(|claim| claim.due);
-        claims.chain(self.next_prefetch()).fold(self.next_due, Mono::min)
+        claims.chain(self.next_prefetch_retry()).fold(self.next_due, Mono::min)
     }
 
-    /// How many instances this node began in all its lives.
-    pub fn instances(&self) -> u64 {
-        self.instances
+    /// Returns the number of instances that this node has started, across restarts.
+    pub fn instances_started(&self) -> u64 {
+        self.instances_started
     }
 
-    /// The slots that are assigned to this node, those included whose claim is not durable yet.
+    /// Returns the slots assigned to this node, including those whose claim is not yet durable.
     pub fn slots(&self) -> &BTreeMap<Slot, AssignedSlot> {
         &self.slots
     }
 
-    /// Whether a slot is one of them.
+    /// Returns whether the slot is assigned to this node.
     pub fn holds(&self, key: &Slot) -> bool {
         self.slots.contains_key(key)
     }
 
-    /// Those of one workload, in order.
+    /// Returns this node's slots of a workload, in ascending order.
     pub fn slots_of<'a>(
         &'a self,
         name: &WorkloadName,
     ) -> impl DoubleEndedIterator<Item = (u32, &'a AssignedSlot)> + use<'a> {
-        self.slots.range(all_of(name)).map(|((_, number), slot)| (*number, slot))
+        self.slots.range(workload_key_range(name)).map(|((_, number), slot)| (*number, slot))
     }
 
-    /// How many of them there are.
-    pub fn held(&self, name: &WorkloadName) -> u32 {
+    /// Returns the number of slots of a workload that this node holds.
+    pub fn held_count(&self, name: &WorkloadName) -> u32 {
         self.slots_of(name).count() as u32
     }
 
-    /// How many of them end.
-    pub fn ending(&self, name: &WorkloadName) -> u32 {
+    /// Returns the number of slots of a workload that are draining on this node.
+    pub fn draining_count(&self, name: &WorkloadName) -> u32 {
         self.slots_of(name).filter(|(_, slot)| slot.phase == Phase::Draining).count() as u32
     }
 
-    /// Whether no instance runs here, or is about to.
+    /// Returns whether no instance is running or starting on this node.
     pub fn is_idle(&self) -> bool {
-        self.slots.values().all(|slot| !slot.is_begun())
+        self.slots.values().all(|slot| !slot.has_instance())
     }
 
-    /// Whether this node accepts no slot of a workload for now, since it failed here.
+    /// Returns whether this node is temporarily refusing slots of a workload because the workload failed
+    /// here.
     pub fn is_backing_off(&self, now: Mono, name: &WorkloadName) -> bool {
         self.backing_off.get(name).is_some_and(|(_, until)| *until > now)
     }
 
-    /// Capacity beside what slots and jobs take. A node whose disk takes no writes has nothing to give, so that
-    /// placers and stewards pass it over.
-    pub fn free(&self, capacity: &Resources, jobs: Resources, disk_writes: bool) -> Resources {
-        let used = self.slots.values().fold(jobs, |sum, slot| sum.plus(&slot.takes()));
-        capacity.minus(if disk_writes { &used } else { capacity })
+    /// Returns the capacity not used by slots or jobs. Returns zero if the disk is not writable, so that
+    /// placers and job coordinators skip this node.
+    pub fn free_capacity(&self, capacity: &Resources, jobs: Resources, is_disk_writable: bool) -> Resources {
+        let used = self.slots.values().fold(jobs, |sum, slot| sum.plus(&slot.reserved_resources()));
+        capacity.minus(if is_disk_writable { &used } else { capacity })
     }
 }
 
-/// All slots of a workload, as a range of keys.
-fn all_of(name: &WorkloadName) -> RangeInclusive<Slot> {
+/// Returns the key range that covers all slots of a workload.
+fn workload_key_range(name: &WorkloadName) -> RangeInclusive<Slot> {
     (name.clone(), 0)..=(name.clone(), u32::MAX)
 }
 

@@ -1,4 +1,4 @@
-//! How far a rollout is in each slot: all claims, read once.
+//! Computes the per-slot progress of a rollout in one pass over all claims.
 
 use super::Agent;
 use super::rollout::Progress;
@@ -8,108 +8,110 @@ use crate::workload::Rollout;
 use orbweave_model::{NodeId, WorkloadName};
 use orbweave_scheduler::rivals::Phase;
 
-/// What is known of one slot under a rollout.
+/// Bit flags for the state of one slot during a rollout.
 mod flag {
-    /// A holder that is alive has it.
+    /// A live node holds the slot.
     pub const HELD: u8 = 1;
-    /// The new revision runs there.
+    /// The slot runs the new revision.
     pub const UPDATED: u8 = 2;
-    /// It has settled there, and runs.
+    /// The new revision has settled in the slot and is running.
     pub const SETTLED: u8 = 4;
-    /// It settled there once, with any holder.
+    /// The new revision has settled in the slot at some point, under any holder.
     pub const HAD_SETTLED: u8 = 8;
-    /// A holder that is alive runs the slot, and does not say that the new revision settled.
+    /// A live holder runs the slot, and has not reported that the new revision settled.
     pub const UNSETTLED: u8 = 16;
-    /// It has no holder, and shall have none: there are as many slots as there may be nodes.
+    /// The slot has no holder and needs none: a workload that runs on each node has one slot per possible
+    /// node.
     pub const UNUSED: u8 = 32;
 }
 
-/// How far a rollout is in each slot.
+/// The per-slot progress of a rollout.
 #[derive(Debug, Default)]
 pub(crate) struct RolloutState {
-    /// The mark of the new revision.
+    /// The [mark](super::rollout::mark) that identifies the new revision in claims.
     mark: u64,
-    slots: Vec<u8>,
-    /// The first node that says that it failed.
-    failed: Option<NodeId>,
-    /// The workload that failed, where it was another one that changed with this.
-    failed_with: Option<WorkloadName>,
-    /// Slots without a holder.
+    slot_flags: Vec<u8>,
+    /// The first node that reported the rollout as failed.
+    failed_on: Option<NodeId>,
+    /// The workload whose rollout failed, if it was another workload of the same application change.
+    failed_sibling: Option<WorkloadName>,
+    /// Number of slots without a holder.
     vacant: usize,
-    /// Slots in which the new revision has settled.
+    /// Number of slots in which the new revision has settled.
     settled: usize,
-    /// Slots of other zones, apart from these, in which it has.
+    /// Number of additional slots, in other zones, in which the new revision has settled.
     settled_elsewhere: usize,
-    /// The first slots that are held and have not settled, as many as may be unavailable.
-    open: Vec<u32>,
+    /// The lowest slots that are held but not settled, up to `max_unavailable` of them.
+    unsettled: Vec<u32>,
     max_unavailable: usize,
-    /// It had settled everywhere before there were as many slots.
+    /// Whether the revision had settled in all slots before the number of slots increased.
     proven: bool,
 }
 
 impl RolloutState {
     fn flags(&self, slot: u32) -> u8 {
-        self.slots.get(slot as usize).copied().unwrap_or(0)
+        self.slot_flags.get(slot as usize).copied().unwrap_or(0)
     }
 
     fn count(&self, with: u8, without: u8) -> usize {
-        self.slots.iter().filter(|flags| **flags & with == with && **flags & without == 0).count()
+        self.slot_flags.iter().filter(|flags| **flags & with == with && **flags & without == 0).count()
     }
 
-    /// Whether the new revision has settled in a slot once, and no holder says otherwise.
+    /// Returns whether the new revision has ever settled in the slot, and no holder reports it as unsettled.
     pub(super) fn had_settled(&self, slot: u32) -> bool {
         self.flags(slot) & (flag::HAD_SETTLED | flag::UNSETTLED) == flag::HAD_SETTLED
     }
 
-    /// Whether every slot has settled once.
-    fn is_over(&self) -> bool {
+    /// Returns whether the new revision has settled in every slot at some point.
+    fn is_complete(&self) -> bool {
         let unused = self.count(flag::UNUSED, flag::HAD_SETTLED);
-        self.count(flag::HAD_SETTLED, flag::UNSETTLED) + unused == self.slots.len()
+        self.count(flag::HAD_SETTLED, flag::UNSETTLED) + unused == self.slot_flags.len()
     }
 
     pub(super) fn has_failed(&self) -> bool {
-        self.failed.is_some()
+        self.failed_on.is_some()
     }
 
-    /// The first node that says that the rollout of this revision failed.
-    pub(super) fn failed(&self, mark: u64) -> Option<NodeId> {
-        self.failed.filter(|_| self.mark == mark)
+    /// Returns the first node that reported a failed rollout of the revision with this mark.
+    pub(super) fn failed_on(&self, mark: u64) -> Option<NodeId> {
+        self.failed_on.filter(|_| self.mark == mark)
     }
 
-    /// The workload that failed, where it was another one that changed with this.
-    pub(super) fn failed_with(&self) -> Option<&WorkloadName> {
-        self.failed_with.as_ref()
+    /// Returns the workload whose rollout failed, if it was another workload of the same application change.
+    pub(super) fn failed_sibling(&self) -> Option<&WorkloadName> {
+        self.failed_sibling.as_ref()
     }
 
-    /// Whether a failure is not the revision's any more: as many slots as start at first have settled.
+    /// Returns whether the new revision is proven, so that failures are not attributed to it: it has settled
+    /// in as many slots as the rollout starts with.
     pub(super) fn is_proven(&self) -> bool {
-        self.proven || self.settled + self.settled_elsewhere >= self.max_unavailable || self.is_over()
+        self.proven || self.settled + self.settled_elsewhere >= self.max_unavailable || self.is_complete()
     }
 
-    /// Whether it is a slot's turn: fewer slots than may be unavailable are either vacant, or before it in
-    /// their order and not settled. Slots that find no node hold up all others but one: there the new instance
-    /// starts beside the old, so that nothing is missing for it.
+    /// Returns whether the slot may start the new revision: fewer than `max_unavailable` slots are vacant, or
+    /// are lower and unsettled. Vacant slots never block the last permit, because the new instance starts
+    /// beside the old one and so costs no availability.
     pub(super) fn may_start(&self, slot: u32) -> bool {
         let vacant = self.vacant - usize::from(self.vacant > 0 && self.flags(slot) & flag::HELD == 0);
-        let before = self.open.iter().take_while(|other| **other < slot).count();
+        let before = self.unsettled.iter().take_while(|other| **other < slot).count();
         vacant.min(self.max_unavailable - 1) + before < self.max_unavailable
     }
 }
 
 impl Agent {
-    /// How far the rollout of a workload is. `None` where there is no revision to go back to.
+    /// Returns the progress of a workload's rollout, or `None` if there is no revision to roll back to.
     pub fn progress(&self, view: &View<'_>, name: &WorkloadName) -> Option<Progress> {
         let state = self.read_rollout(view, name)?;
         let count = |flags| u32::try_from(state.count(flags, 0)).unwrap_or(u32::MAX);
         Some(Progress {
             updated: count(flag::UPDATED),
             settled: u32::try_from(state.settled).unwrap_or(u32::MAX),
-            is_over: state.is_over(),
-            failed: state.failed,
+            is_over: state.is_complete(),
+            failed: state.failed_on,
         })
     }
 
-    /// Reads how far the rollout of a workload is, if there is one.
+    /// Computes the state of a workload's rollout from the claims, or returns `None` if there is no rollout.
     pub fn read_rollout(&self, view: &View<'_>, name: &WorkloadName) -> Option<RolloutState> {
         let desired = view.catalogue.workloads().get(name)?;
         Some(self.read_claims(view, name, desired, desired.rollout()?))
@@ -126,13 +128,15 @@ impl Agent {
         let max_unavailable = rollout.max_unavailable.max(1) as usize;
         let slots = vec![0; desired.slots() as usize];
         let proven = rollout.proven == Some(true);
-        let mut state = RolloutState { mark, slots, max_unavailable, proven, ..RolloutState::default() };
+        let mut state =
+            RolloutState { mark, slot_flags: slots, max_unavailable, proven, ..RolloutState::default() };
         let nodes = view.catalogue.claims().get(name).into_iter().flatten();
-        let nodes = nodes.map(|(holder, claim)| (*holder, &**claim, view.members.counts(*holder)));
-        // Leaders say which slots other zones hold; of a workload with a replica on each node these are others.
-        let others = if desired.is_on_each_node() { 0 } else { state.slots.len() };
-        let zones = view.zones.held_elsewhere(name).into_iter().map(|(leader, claim)| (leader, claim, true));
-        let slots = state.slots.len();
+        let nodes = nodes.map(|(holder, claim)| (*holder, &**claim, view.members.claims_count(*holder)));
+        // Zone leaders report the slots that other zones hold. For a workload with a replica on each node,
+        // those are distinct from this zone's slots.
+        let others = if desired.is_on_each_node() { 0 } else { state.slot_flags.len() };
+        let zones = view.zones.remote_claims(name).into_iter().map(|(leader, claim)| (leader, claim, true));
+        let slots = state.slot_flags.len();
         let all = nodes.map(|node| (node, slots)).chain(zones.map(|zone| (zone, others)));
         for ((holder, claim, counts), slots) in all {
             for range in &claim.ranges {
@@ -150,33 +154,37 @@ impl Agent {
                     }
                 }
                 let end = slots.min(range.slots.end as usize);
-                let concerned = state.slots[..end].iter_mut().skip(range.slots.start as usize);
+                let concerned = state.slot_flags[..end].iter_mut().skip(range.slots.start as usize);
                 for slot in concerned {
                     *slot |= flags;
                 }
-                // Also of a slot that is wanted no more: that it failed is so.
+                // A failure counts even if its slot has since been scaled away.
                 if counts && range.failed == Some(mark) {
-                    state.failed.get_or_insert(holder);
+                    state.failed_on.get_or_insert(holder);
                 }
             }
         }
         if self.slots_of(name).any(|(_, slot)| slot.failed == Some(mark)) {
-            state.failed.get_or_insert(view.me);
+            state.failed_on.get_or_insert(view.me);
         }
-        if state.failed.is_none() {
-            let beside = self.what_failed_beside(view.catalogue, name, &desired.spec);
-            (state.failed_with, state.failed) = beside.unzip();
+        if state.failed_on.is_none() {
+            let sibling = self.find_failed_sibling(view.catalogue, name, &desired.spec);
+            (state.failed_sibling, state.failed_on) = sibling.unzip();
         }
         if desired.is_on_each_node() {
-            state.slots.iter_mut().filter(|flags| **flags & flag::HELD == 0).for_each(|f| *f |= flag::UNUSED);
+            state
+                .slot_flags
+                .iter_mut()
+                .filter(|flags| **flags & flag::HELD == 0)
+                .for_each(|f| *f |= flag::UNUSED);
         }
         state.vacant = state.count(0, flag::HELD | flag::UNUSED);
         state.settled = state.count(flag::SETTLED, flag::UNSETTLED);
         let is_open = |flags: &u8| {
             flags & flag::HELD != 0 && flags & (flag::SETTLED | flag::UNSETTLED) != flag::SETTLED
         };
-        let open = (0..).zip(&state.slots).filter(|(_, flags)| is_open(flags));
-        state.open = open.map(|(slot, _)| slot).take(max_unavailable).collect();
+        let open = (0..).zip(&state.slot_flags).filter(|(_, flags)| is_open(flags));
+        state.unsettled = open.map(|(slot, _)| slot).take(max_unavailable).collect();
         state
     }
 }

@@ -1,11 +1,12 @@
-//! Rollouts: which revision of a workload a slot runs.
+//! Rollouts: decide which revision of a workload each slot runs.
 //!
-//! A new revision goes to a few slots at a time, in their order. Each instance must have run for a while before
-//! the next one starts, and where one does not come up, all slots go back to the revision before. Every node
-//! decides for its own slots, by claims alone: they say which revision has settled, and which failed.
+//! A new revision is applied to a few slots at a time, in slot order. Each instance must run for the settle
+//! time before the next one starts. If an instance fails to start, all slots return to the previous revision.
+//! Every node decides for its own slots using only the claims, which report the revision that has settled and
+//! the revision that failed.
 
 use super::progress::RolloutState;
-use super::{Agent, Slot, all_of};
+use super::{Agent, Slot, workload_key_range};
 use crate::catalogue::{Catalogue, Desired};
 use crate::context::Context;
 use crate::event::{Event, EventKind};
@@ -15,54 +16,55 @@ use orbweave_model::{Hash, NodeId, Resources, WorkloadName};
 use orbweave_trust::Release;
 use std::time::Duration;
 
-/// Failures of one slot after which a rollout has failed.
+/// Number of failures in one slot after which the rollout fails.
 const FAILURES_MAX: u32 = 3;
 
-/// The revision that a slot runs, or is about to.
-pub(crate) struct Wanted<'a> {
+/// The revision that a slot should run.
+pub(crate) struct DesiredRevision<'a> {
     pub(super) generation: u64,
     pub(super) run_key: Hash,
     pub release: &'a Result<Release, String>,
-    /// Resources of one replica.
+    /// Resources required by one replica.
     pub(super) need: Resources,
     spec: &'a WorkloadSpec,
     previous: Option<&'a Revision>,
 }
 
-impl Wanted<'_> {
-    /// All that an instance depends on: a copy, for one that starts.
+impl DesiredRevision<'_> {
+    /// Returns a copy of all settings that a new instance needs.
     pub(super) fn revision(&self) -> Revision {
         self.previous.cloned().unwrap_or_else(|| self.spec.revision())
     }
 }
 
-/// How far a rollout is, by the claims of nodes that are alive.
+/// The progress of a rollout, according to the claims of live nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Progress {
-    /// Slots that run the new revision.
+    /// Number of slots that run the new revision.
     pub updated: u32,
-    /// Of those, the ones that have settled.
+    /// Number of updated slots in which the new revision has settled.
     pub settled: u32,
-    /// Whether every slot has settled once.
+    /// Whether the rollout is complete: the new revision has settled in every slot at some point.
     pub is_over: bool,
-    /// The first node, by its id, that says that it failed.
+    /// The node with the lowest ID that reported the rollout as failed.
     pub failed: Option<NodeId>,
 }
 
-/// What names a revision in claims: it does not change with a generation that changes
-/// nothing for instances, and does where people try once more what was taken back.
+/// Returns the mark, a number that identifies a revision in claims. It stays the same across generations that
+/// do not affect instances, and changes when an operator retries a revision that was rolled back.
 pub fn mark(run_key: &Hash, attempt: u64) -> u64 {
     let attempted = Hash::of(&[&run_key.0[..], &attempt.to_be_bytes()].concat());
     let [a, b, c, d, e, f, g, h, ..] = attempted.0;
     u64::from_be_bytes([a, b, c, d, e, f, g, h])
 }
 
-/// The mark of what a specification wants.
+/// Returns the [`mark`] of a specification's revision.
 pub fn mark_of(spec: &WorkloadSpec) -> u64 {
     mark(&spec.run_key(), attempt(spec))
 }
 
-/// Each change of an application is another attempt too.
+/// Returns the attempt number that goes into the mark. Each change of an application also counts as a new
+/// attempt.
 fn attempt(spec: &WorkloadSpec) -> u64 {
     let attempt = spec.rollout.as_ref().and_then(|rollout| rollout.attempt).unwrap_or(0);
     let change = spec.part_of.as_ref().map_or(0, |part| part.generation);
@@ -70,7 +72,7 @@ fn attempt(spec: &WorkloadSpec) -> u64 {
 }
 
 impl Desired {
-    /// The rollout, if there is a good revision to go back to.
+    /// Returns the rollout settings, if there is a valid previous revision to roll back to.
     pub(super) fn rollout(&self) -> Option<&Rollout> {
         let good = self.previous.as_ref().is_some_and(|previous| previous.release.is_ok());
         self.spec.rollout.as_ref().filter(|rollout| good && rollout.previous.is_some())
@@ -80,8 +82,8 @@ impl Desired {
         mark(&self.run_key, attempt(&self.spec))
     }
 
-    fn latest(&self) -> Wanted<'_> {
-        Wanted {
+    fn latest(&self) -> DesiredRevision<'_> {
+        DesiredRevision {
             generation: self.spec.generation,
             run_key: self.run_key,
             release: &self.release,
@@ -91,10 +93,10 @@ impl Desired {
         }
     }
 
-    fn previous(&self) -> Option<Wanted<'_>> {
+    fn previous(&self) -> Option<DesiredRevision<'_>> {
         let revision = self.rollout()?.previous.as_ref()?;
         let previous = self.previous.as_ref()?;
-        Some(Wanted {
+        Some(DesiredRevision {
             generation: revision.generation,
             run_key: previous.run_key,
             release: &previous.release,
@@ -106,9 +108,14 @@ impl Desired {
 }
 
 impl Agent {
-    /// The revision that a slot of this node shall run. `None` where it goes on with the one that it runs, or
-    /// nothing is known.
-    pub fn wanted<'a>(&self, catalogue: &'a Catalogue, name: &WorkloadName, slot: u32) -> Option<Wanted<'a>> {
+    /// Returns the revision that a local slot should run. Returns `None` if the slot should keep its current
+    /// revision, or if the workload is unknown.
+    pub fn desired_revision<'a>(
+        &self,
+        catalogue: &'a Catalogue,
+        name: &WorkloadName,
+        slot: u32,
+    ) -> Option<DesiredRevision<'a>> {
         let desired = catalogue.workloads().get(name)?;
         let (Some(rollout), Some(previous)) = (desired.rollout(), desired.previous()) else {
             return Some(desired.latest());
@@ -118,7 +125,8 @@ impl Agent {
         }
         let assigned = self.slots.get(&(name.clone(), slot));
         let runs = assigned.and_then(|slot| slot.current.as_ref()).map(|current| current.run_key);
-        // Read when the workload was evaluated; before that no instance of the new revision starts.
+        // The state is computed when the workload is evaluated. Until then, no instance of the new revision
+        // starts.
         let state = self.rollouts.get(name);
         if state.is_some_and(RolloutState::has_failed) && !plant::on(Plant::RollbackUndone) {
             return Some(previous);
@@ -127,22 +135,22 @@ impl Agent {
             || assigned.is_some_and(|slot| slot.settled == Some(desired.mark()))
             || plant::on(Plant::GateIgnored)
             || state.is_some_and(|state| {
-                // Where nothing runs, a revision that is proven elsewhere is no risk. A node that has room
-                // only for the previous revision waits.
+                // An empty slot can safely start a revision that is proven elsewhere. A node that only has
+                // capacity for the previous revision waits.
                 let proven = runs.is_none() && state.is_proven();
                 proven || state.had_settled(slot) || (!rollout.paused && state.may_start(slot))
             });
         match runs {
             _ if starts => Some(desired.latest()),
-            // An instance of neither revision is left alone until the turn of its slot.
+            // An instance of neither revision keeps running until the rollout reaches its slot.
             Some(runs) if runs != previous.run_key => None,
             _ => Some(previous),
         }
     }
 
-    /// The releases of which an instance may start on any node now, the newest first: two while one replaces
-    /// the other.
-    pub(super) fn releases_wanted<'a>(
+    /// Returns the releases from which an instance may currently start on any node, newest first. There are
+    /// two during a rollout.
+    pub(super) fn startable_releases<'a>(
         &self,
         catalogue: &'a Catalogue,
         name: &WorkloadName,
@@ -157,10 +165,10 @@ impl Agent {
         both.filter_map(|wanted| wanted.release.as_ref().ok())
     }
 
-    /// Notes which slots have settled by now, and a failure that others tell of: it must outlive the node that
-    /// saw it. So one that a single member made up holds for that attempt, too. `state` is the rollout as it was
-    /// just read, if there is one.
-    pub fn follow_rollout(
+    /// Updates the local slots from `state`, the rollout state just computed, if any. Marks the slots that
+    /// have settled, and copies a failure reported by another node, so that the failure outlives that node.
+    /// As a result, even a failure that a single member fabricated is final for that attempt.
+    pub fn update_rollout(
         &mut self,
         ctx: &mut Context,
         catalogue: &Catalogue,
@@ -176,40 +184,49 @@ impl Agent {
         let (now, settle) = (ctx.now.mono, Duration::from_millis(rollout.settle_ms));
         let (run_key, mark) = (desired.run_key, desired.mark());
         let failed = state.has_failed().then_some(mark);
-        let is_news = failed.is_some() && self.rollouts.get(name).is_none_or(|s| s.failed(mark).is_none());
-        let (mut changed, mut goes_back) = (false, false);
-        for ((_, number), slot) in self.slots.range_mut(all_of(name)) {
+        let is_new_failure =
+            failed.is_some() && self.rollouts.get(name).is_none_or(|s| s.failed_on(mark).is_none());
+        let (mut changed, mut rolls_back) = (false, false);
+        for ((_, number), slot) in self.slots.range_mut(workload_key_range(name)) {
             let current = slot.current.as_ref().filter(|current| current.run_key == run_key);
             let settles_at =
                 current.map(|current| current.since + settle).filter(|_| slot.settled != Some(mark));
             slot.settles_at = settles_at.filter(|at| *at > now);
             self.next_due = slot.settles_at.map_or(self.next_due, |at| at.min(self.next_due));
-            // A slot that has settled once stays so with any holder, until one runs it that has not.
+            // A slot that has settled stays settled across holders, until a holder runs it without having
+            // settled.
             let has_settled = settles_at.is_some_and(|at| at <= now)
                 || (slot.current.is_none() && state.had_settled(*number));
             let settled = if has_settled { Some(mark) } else { slot.settled };
             changed |= (slot.settled, slot.failed) != (settled, failed);
-            goes_back |= failed.is_some() && slot.failed != failed;
+            rolls_back |= failed.is_some() && slot.failed != failed;
             (slot.settled, slot.failed) = (settled, failed);
         }
-        if let Some(other) = state.failed_with().filter(|_| goes_back) {
-            let event = Event::new(EventKind::RolledBack, format!("{name} goes back with {other}"));
-            ctx.notify(event.of(name).because("they changed as one, and its rollout failed"));
+        if let Some(other) = state.failed_sibling().filter(|_| rolls_back) {
+            let event =
+                Event::new(EventKind::RolledBack, format!("{name} is rolled back together with {other}"));
+            ctx.notify(
+                event
+                    .of(name)
+                    .because("they were deployed together, and the other workload's rollout failed"),
+            );
         }
         self.rollouts.insert(name.clone(), state);
-        if is_news {
-            self.touch_what_changed_with(catalogue, name);
+        if is_new_failure {
+            self.touch_siblings(catalogue, name);
         }
         if changed {
             self.publish_claim(ctx, name);
         }
     }
 
-    /// An instance failed. Whether that ends the rollout, so that all slots go back to the revision before: it
-    /// was of the new one, and failed too often. One that has settled in this slot, or in as many slots as start
-    /// at first, is not to blame. Failures count, not nodes: one node on which nothing starts can take a good
-    /// revision back.
-    pub(super) fn fail_rollout(
+    /// Records an instance failure, and returns whether it fails the rollout, which returns all slots to the
+    /// previous revision.
+    ///
+    /// The rollout fails if the new revision has failed too often, unless it has settled in this slot or in
+    /// as many slots as the rollout starts with. Failures are counted, not nodes, so one node on which
+    /// nothing starts can roll back a good revision.
+    pub(super) fn record_rollout_failure(
         &mut self,
         ctx: &mut Context,
         catalogue: &Catalogue,
@@ -222,11 +239,11 @@ impl Agent {
         let Some(desired) = desired.filter(|desired| desired.run_key == run_key) else { return false };
         let (generation, mark) = (desired.spec.generation, desired.mark());
         let Some(slot) = self.slots.get_mut(key) else { return false };
-        let failures = match slot.failures_of {
-            Some((of, failures)) if of == mark => failures.saturating_add(1),
+        let failures = match slot.rollout_failures {
+            Some((failed_mark, failures)) if failed_mark == mark => failures.saturating_add(1),
             _ => 1,
         };
-        slot.failures_of = Some((mark, failures));
+        slot.rollout_failures = Some((mark, failures));
         let is_blameless =
             |state: &RolloutState| state.has_failed() || state.is_proven() || state.had_settled(number);
         if failures < FAILURES_MAX || self.rollouts.get(name).is_none_or(is_blameless) {

@@ -3,7 +3,7 @@
 use orbweave_model::{Hash, InstanceId, Mono, PublicKey, Resources};
 use orbweave_scheduler::rivals::Phase;
 
-/// How far an instance is.
+/// The startup stage of an instance.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Stage {
     Fetching,
@@ -12,7 +12,7 @@ pub(super) enum Stage {
     Running,
 }
 
-/// An instance that runs, or is about to.
+/// An instance that is running or starting.
 #[derive(Debug)]
 pub(super) struct Instance {
     pub id: InstanceId,
@@ -22,7 +22,7 @@ pub(super) struct Instance {
     pub publisher: PublicKey,
     pub need: Resources,
     pub stage: Stage,
-    /// When it began to start, and once it runs, to run.
+    /// When startup began or, once the instance is running, when it started to run.
     pub since: Mono,
 }
 
@@ -32,30 +32,33 @@ pub(crate) struct AssignedSlot {
     pub epoch: u64,
     pub score: i64,
     pub phase: Phase,
-    /// Its claim is not durable yet.
+    /// Whether the claim on this slot is not yet durable.
     pub staged: bool,
-    /// Since when it is in this phase.
+    /// When the slot entered its current phase.
     pub since: Mono,
-    /// Resources of the last revision that was to run here.
+    /// Resources required by the revision most recently selected for this slot.
     pub(super) need: Resources,
-    /// Boxed, as `next`: a node may hold thousands of slots, and runs one instance of each.
+    /// The running instance. Boxed, like `next`, because a node may hold thousands of slots with only one
+    /// instance each.
     pub(super) current: Option<Box<Instance>>,
-    /// Replaces `current` once it runs.
+    /// The starting instance, which replaces `current` once it is running.
     pub(super) next: Option<Box<Instance>>,
     pub(super) retry_at: Option<Mono>,
-    /// Whether it ran on this node, in this life or before.
+    /// Whether the slot has ever run on this node, including before a restart.
     pub(super) has_run: bool,
-    pub(super) drained_at: Option<Mono>,
-    /// In a row, of the generation that was tried last.
+    pub(super) drain_deadline: Option<Mono>,
+    /// Number of consecutive failures of the most recently attempted generation.
     pub(super) failures: u32,
-    pub(super) tried: u64,
-    /// When the instance counts as settled, where a rollout asks for it.
+    pub(super) attempted_generation: u64,
+    /// When the instance will count as settled, if a rollout is waiting for it.
     pub(super) settles_at: Option<Mono>,
-    /// The marks of the revision that has settled, and of one whose rollout failed: see [`super::rollout`].
+    /// The mark of the revision that has settled; `failed` holds the mark of a revision whose rollout failed.
+    /// See [`super::rollout`].
     pub(super) settled: Option<u64>,
     pub(super) failed: Option<u64>,
-    /// The mark of the revision that is rolled out, and how often instances of it failed here.
-    pub(super) failures_of: Option<(u64, u32)>,
+    /// The mark of the revision being rolled out, and the number of times that its instances failed in this
+    /// slot.
+    pub(super) rollout_failures: Option<(u64, u32)>,
 }
 
 impl AssignedSlot {
@@ -71,25 +74,25 @@ impl AssignedSlot {
             next: None,
             retry_at: None,
             has_run: false,
-            drained_at: None,
+            drain_deadline: None,
             failures: 0,
-            tried: 0,
+            attempted_generation: 0,
             settles_at: None,
             settled: None,
             failed: None,
-            failures_of: None,
+            rollout_failures: None,
         }
     }
 
-    /// Resources that it takes. While an instance replaces another, both share the slot and the larger need
-    /// counts. A slot that waits for a retry keeps its room.
-    pub fn takes(&self) -> Resources {
+    /// Returns the resources reserved for this slot. While one instance replaces another, the larger
+    /// requirement counts. A slot that is waiting for a retry keeps its reservation.
+    pub fn reserved_resources(&self) -> Resources {
         let retried = self.retry_at.map(|_| self.need);
         let needs = self.instances().map(|instance| instance.need).chain(retried);
         needs.reduce(|one, other| one.or_more(&other)).unwrap_or(self.need)
     }
 
-    /// Its instances, the one that runs first.
+    /// Returns the slot's instances, starting with the running one.
     pub(super) fn instances(&self) -> impl Iterator<Item = &Instance> {
         self.current.iter().chain(&self.next).map(|instance| &**instance)
     }
@@ -98,29 +101,29 @@ impl AssignedSlot {
         self.instances().map(|instance| instance.id)
     }
 
-    /// The instance that runs, unless it drains.
+    /// Returns the running instance, unless the slot is draining.
     pub fn running(&self) -> Option<InstanceId> {
         let current = self.current.as_ref().filter(|current| current.stage == Stage::Running);
         current.filter(|_| self.phase != Phase::Draining).map(|current| current.id)
     }
 
-    /// Whether an instance runs, or is about to.
-    pub fn is_begun(&self) -> bool {
+    /// Returns whether an instance is running or starting.
+    pub fn has_instance(&self) -> bool {
         self.current.is_some() || self.next.is_some()
     }
 
-    /// How often it failed in a row and when it is tried again, if it is.
-    pub fn retry(&self) -> Option<(u32, Mono)> {
+    /// Returns the number of consecutive failures and the time of the next attempt, if a retry is scheduled.
+    pub fn pending_retry(&self) -> Option<(u32, Mono)> {
         self.retry_at.map(|at| (self.failures, at))
     }
 
-    /// When it is due.
-    pub(super) fn due(&self) -> Option<Mono> {
-        self.retry_at.into_iter().chain(self.drained_at).chain(self.settles_at).min()
+    /// Returns the earliest of the slot's retry, drain and settle deadlines.
+    pub(super) fn next_deadline(&self) -> Option<Mono> {
+        self.retry_at.into_iter().chain(self.drain_deadline).chain(self.settles_at).min()
     }
 
-    /// How far it is, for people.
-    pub fn stage_in_words(&self) -> &'static str {
+    /// Returns the name of the slot's current stage, for display.
+    pub fn stage_name(&self) -> &'static str {
         match (self.phase, self.instances().next().map(|instance| instance.stage)) {
             (Phase::Draining, _) => "Draining",
             (_, None) => "Claimed",

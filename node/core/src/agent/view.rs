@@ -1,4 +1,4 @@
-//! What the agent reads of the rest of the node. It changes nothing of it.
+//! The agent's read-only view of the rest of the node.
 
 use crate::catalogue::Catalogue;
 use crate::claim::Claim;
@@ -11,60 +11,61 @@ use orbweave_trust::Authority;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The rest of the node at this moment.
+/// A read-only view of the current state of the rest of the node.
 #[derive(Clone, Copy)]
 pub(crate) struct View<'a> {
     pub me: NodeId,
-    /// What this node publishes of itself.
+    /// The information that this node publishes about itself.
     pub info: &'a NodeInfo,
     pub is_leaving: bool,
-    /// All nodes of this zone.
+    /// All nodes in this zone.
     pub nodes: &'a BTreeMap<NodeId, Arc<NodeInfo>>,
     pub catalogue: &'a Catalogue,
     pub authority: &'a Authority,
     pub members: &'a dyn Members,
     pub zones: &'a dyn Zones,
-    pub place: &'a dyn Place,
+    pub placement: &'a dyn LocalPlacement,
 }
 
-/// The members of this zone, as holders of slots.
+/// Queries about the members of this zone as slot holders.
 pub(crate) trait Members {
-    /// The members that are alive, this node too.
+    /// Returns the live members, including this node.
     fn alive(&self) -> Box<dyn Iterator<Item = NodeId> + '_>;
-    /// Whether a member is alive, and not suspected either.
+    /// Returns whether a member is alive and not suspected.
     fn is_healthy(&self, node: NodeId) -> bool;
-    /// Whether a member came a moment ago: it may not run any more what it claims.
+    /// Returns whether a member joined so recently that its claims may be outdated.
     fn is_new(&self, node: NodeId) -> bool;
-    /// Whether what a node claims counts.
-    fn counts(&self, node: NodeId) -> bool;
-    /// Whether a holder keeps its slots of a workload, and no surrogate runs them.
+    /// Returns whether a node's claims are taken into account.
+    fn claims_count(&self, node: NodeId) -> bool;
+    /// Returns whether a holder keeps its slots of a workload, and no surrogate runs them.
     fn serves(&self, name: &WorkloadName, holder: NodeId) -> bool;
-    /// Whether this node has been without most of its zone for longer than a workload goes on.
+    /// Returns whether this node has been cut off from the majority of its zone for longer than the workload
+    /// allows.
     fn is_cut_off_from(&self, name: &WorkloadName) -> bool;
-    /// A node's name for people.
+    /// Returns a node's display name.
     fn name(&self, node: NodeId) -> String;
 }
 
-/// How the slots of a workload are divided among zones.
+/// Queries about how the slots of a workload are divided among zones.
 pub(crate) trait Zones {
-    /// The zone to which a slot is assigned.
+    /// Returns the zone assignment of a slot.
     fn assignment(&self, name: &WorkloadName, slot: u32) -> Assignment;
-    /// Another zone that runs a slot, in words.
-    fn who_runs_elsewhere(&self, name: &WorkloadName, slot: u32) -> Option<String>;
-    /// The slots that other zones hold, by their leaders.
-    fn held_elsewhere(&self, name: &WorkloadName) -> Vec<(NodeId, &Claim)>;
-    /// Whether slots of a workload are assigned to this zone, and all of them run.
-    fn all_run_here(&self, name: &WorkloadName) -> bool;
-    /// Whether other zones have room for a replica.
-    fn have_room_elsewhere(&self, spec: &WorkloadSpec) -> bool;
+    /// If another zone runs the slot, returns a message that names that zone.
+    fn describe_remote_holder(&self, name: &WorkloadName, slot: u32) -> Option<String>;
+    /// Returns the claims of other zones on a workload, each with the zone's leader.
+    fn remote_claims(&self, name: &WorkloadName) -> Vec<(NodeId, &Claim)>;
+    /// Returns whether this zone has slots of the workload, and all of them are running.
+    fn all_local_slots_running(&self, name: &WorkloadName) -> bool;
+    /// Returns whether another zone has capacity for a replica.
+    fn has_remote_capacity(&self, spec: &WorkloadSpec) -> bool;
 }
 
-/// This node as a place for a slot.
-pub(crate) trait Place {
-    /// Whether a slot fits here, by labels, resources and rules.
-    fn judge(&self, name: &WorkloadName, slot: u32) -> Verdict;
-    /// What jobs take of this node.
-    fn taken_by_jobs(&self) -> Resources;
-    /// Whether another node holds so much more that this one may take a slot that it runs.
-    fn relieves(&self, holder: NodeId) -> bool;
+/// Queries about this node as a candidate for a slot.
+pub(crate) trait LocalPlacement {
+    /// Evaluates whether a slot fits on this node, by labels, resources and placement rules.
+    fn evaluate(&self, name: &WorkloadName, slot: u32) -> Verdict;
+    /// Returns the resources that jobs use on this node.
+    fn used_by_jobs(&self) -> Resources;
+    /// Returns whether `holder` is so much more loaded that this node may take over one of its running slots.
+    fn may_relieve(&self, holder: NodeId) -> bool;
 }

@@ -1,9 +1,9 @@
-//! Slots that should be elsewhere though nothing is wrong with what runs: the holder goes on, placers look for
-//! another place, and once the slot runs there the holder gives it up. Nodes that see the same say the same of a
-//! slot.
+//! Yielding: moves a healthy replica off a node that should not run it. The holder keeps running while
+//! placers look for another node, and releases the slot once it runs there. Nodes with the same view agree on
+//! which slots yield.
 //!
-//! Only `requires`, `atMost` and `apartFrom` move what runs already. `near`, `maxSkew`, accelerators, power and
-//! denied interfaces count when a slot is placed.
+//! Only `requires`, `atMost` and `apartFrom` move running replicas. `near`, `maxSkew`, accelerators, power
+//! and denied interfaces apply only when a slot is placed.
 
 use super::Agent;
 use super::view::View;
@@ -16,25 +16,30 @@ use orbweave_scheduler::rivals::{Holding, Phase};
 use orbweave_scheduler::verdict::Verdict;
 
 impl View<'_> {
-    /// What a specification requires and the labels of a node do not satisfy, as far as they are known.
-    pub fn unmet_by(&self, spec: &WorkloadSpec, node: NodeId) -> Option<Verdict> {
+    /// Returns the first label requirement of `spec` that `node` does not satisfy. Returns `None` if the
+    /// node's labels are unknown.
+    pub fn unmet_requirement(&self, spec: &WorkloadSpec, node: NodeId) -> Option<Verdict> {
         let info = if node == self.me { self.info } else { self.nodes.get(&node)? };
         spec.requires.first_unmet(&info.labels).map(Verdict::Label)
     }
 
-    /// Splits slots of one holder into parts that yield or stay as one. Slots that are not wanted are left out:
-    /// a claim may name any.
-    pub fn alike(&self, name: &WorkloadName, slots: SlotRange) -> impl Iterator<Item = SlotRange> + use<> {
+    /// Splits one holder's slot range into groups that yield or stay together. Omits slots beyond the
+    /// workload's slot count, because a claim may name any slot.
+    pub fn yield_groups(
+        &self,
+        name: &WorkloadName,
+        slots: SlotRange,
+    ) -> impl Iterator<Item = SlotRange> + use<> {
         let desired = self.catalogue.workloads().get(name);
         let slots = SlotRange { end: slots.end.min(desired.map_or(0, |desired| desired.slots())), ..slots };
-        // Only a bound on their number makes a difference between slots.
+        // Only an `atMost` limit treats the slots of one holder differently.
         let is_bounded = desired.is_some_and(|d| d.spec.policy().spread.iter().any(|s| s.at_most.is_some()));
         slots.lots(if is_bounded { 1 } else { u32::MAX })
     }
 }
 
 impl Agent {
-    /// The claims on a slot of holders that are there.
+    /// Returns the claims of serving holders on a slot.
     pub fn holdings(&self, view: &View<'_>, name: &WorkloadName, slot: u32) -> Vec<Holding> {
         let claims = view.catalogue.claims().get(name).into_iter().flatten();
         let ranges = claims.filter_map(|(&holder, claim)| Some((holder, claim.at(slot)?)));
@@ -46,13 +51,13 @@ impl Agent {
         serving.map(holding).collect()
     }
 
-    /// Whether the slot of this holder should be elsewhere.
+    /// Returns whether this holder's slot should move to another node.
     pub fn yields(&self, view: &View<'_>, name: &WorkloadName, slot: u32, holder: NodeId) -> bool {
-        self.why_it_yields(view, name, slot, holder).is_some()
+        self.yield_reason(view, name, slot, holder).is_some()
     }
 
-    /// Why the slot of this holder should be elsewhere.
-    pub fn why_it_yields(
+    /// Returns the reason why this holder's slot should move to another node, if any.
+    pub fn yield_reason(
         &self,
         view: &View<'_>,
         name: &WorkloadName,
@@ -60,11 +65,11 @@ impl Agent {
         holder: NodeId,
     ) -> Option<String> {
         let desired = view.catalogue.workloads().get(name)?;
-        self.why_it_would_yield(view, name, slot, holder, &desired.spec)
+        self.yield_reason_under(view, name, slot, holder, &desired.spec)
     }
 
-    /// The same under a specification that may not hold yet.
-    pub fn why_it_would_yield(
+    /// Returns the reason why this holder's slot would move under `spec`, which need not be in effect yet.
+    pub fn yield_reason_under(
         &self,
         view: &View<'_>,
         name: &WorkloadName,
@@ -75,26 +80,28 @@ impl Agent {
         if view.catalogue.service(holder) == Service::Drained {
             return Some("its node is drained".to_owned());
         }
-        if let Some(unmet) = view.unmet_by(spec, holder) {
+        if let Some(unmet) = view.unmet_requirement(spec, holder) {
             return Some(unmet.to_string());
         }
         // Most workloads have no rules that could be broken.
-        if view.catalogue.ruled().is_empty() && spec.policy.is_none() {
+        if view.catalogue.constrained().is_empty() && spec.policy.is_none() {
             return None;
         }
         let mut spreads = spec.policy().spread.iter();
-        if let Some(spread) = spreads.find(|spread| self.is_one_too_many(view, spread, name, slot, holder)) {
-            return Some(format!("too many replicas have its `{}`", spread.over));
+        if let Some(spread) =
+            spreads.find(|spread| self.exceeds_spread_limit(view, spread, name, slot, holder))
+        {
+            return Some(format!("too many replicas share its value of `{}`", spread.over));
         }
-        // Of two workloads that keep apart the first by name stays.
+        // Of two workloads that must be kept apart, the one whose name sorts first stays.
         let mut apart = view.catalogue.apart_from(name, spec).filter(|other| *other < name);
-        let other = apart.find(|other| self.kept_by(view, holder, other, u32::MAX) > 0)?;
-        Some(format!("{other} is there, which it keeps apart from"))
+        let other = apart.find(|other| self.count_active_slots(view, holder, other, u32::MAX) > 0)?;
+        Some(format!("it must be kept apart from {other}, which is on the same node"))
     }
 
-    /// Whether the holder's value of a label has enough replicas in lower slots already. A slot
-    /// counts twice while it is handed over, so a higher one may yield for nothing.
-    fn is_one_too_many(
+    /// Returns whether lower slots already reach the `atMost` limit for the holder's value of the spread
+    /// label. A slot counts twice during a handover, so a higher slot may yield unnecessarily.
+    fn exceeds_spread_limit(
         &self,
         view: &View<'_>,
         spread: &Spread,
@@ -102,22 +109,30 @@ impl Agent {
         slot: u32,
         holder: NodeId,
     ) -> bool {
-        let Some(most) = spread.at_most else { return false };
+        let Some(at_most) = spread.at_most else { return false };
         if spread.over == OVER_NODES {
-            return self.kept_by(view, holder, name, slot) >= most;
+            return self.count_active_slots(view, holder, name, slot) >= at_most;
         }
         let domain = |node: &NodeId| view.nodes.get(node)?.labels.get(&spread.over);
         let Some(here) = domain(&holder) else { return false };
         let holders = view.catalogue.claims().get(name).into_iter().flatten().map(|(holder, _)| *holder);
-        let there = holders.filter(|other| domain(other) == Some(here) && view.members.counts(*other));
-        let lower = there.map(|other| self.kept_by(view, other, name, slot)).fold(0, u32::saturating_add);
-        lower >= most
+        let there = holders.filter(|other| domain(other) == Some(here) && view.members.claims_count(*other));
+        let lower =
+            there.map(|other| self.count_active_slots(view, other, name, slot)).fold(0, u32::saturating_add);
+        lower >= at_most
     }
 
-    /// The slots of a workload below this one that a node holds and does not drain.
-    pub(super) fn kept_by(&self, view: &View<'_>, holder: NodeId, name: &WorkloadName, below: u32) -> u32 {
+    /// Counts the slots of a workload below `below` that a node holds and is not draining.
+    pub(super) fn count_active_slots(
+        &self,
+        view: &View<'_>,
+        holder: NodeId,
+        name: &WorkloadName,
+        below: u32,
+    ) -> u32 {
         if holder == view.me {
-            // A slot that was just given up counts no more, though no other node knows yet.
+            // Use the local state: a slot that was just released must not count, even before the claim is
+            // published.
             let lower = self.slots.range((name.clone(), 0)..(name.clone(), below));
             return lower.filter(|(_, slot)| slot.phase != Phase::Draining).count() as u32;
         }

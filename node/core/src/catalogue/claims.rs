@@ -1,4 +1,4 @@
-//! Claims on slots, by workload and by holder.
+//! Indexes the claims on slots by workload and by holder.
 
 use super::Catalogue;
 use crate::claim::Claim;
@@ -25,7 +25,7 @@ impl Catalogue {
         ctx.emit(Output::RoutesChanged);
     }
 
-    /// A node holds nothing of a workload any more.
+    /// Removes a node's claim on a workload.
     pub fn drop_claim(&mut self, name: &WorkloadName, holder: NodeId) {
         if let Some(holders) = self.claims.get_mut(name) {
             holders.remove(&holder);
@@ -43,29 +43,29 @@ impl Catalogue {
         }
     }
 
-    /// The highest epoch of any claim on a slot, of holders dead or alive.
+    /// Returns the highest epoch of any claim on a slot, including the claims of dead holders.
     pub fn epoch_seen(&self, name: &WorkloadName, slot: u32) -> u64 {
         let claims = self.claims.get(name).into_iter().flatten();
         claims.filter_map(|(_, claim)| Some(claim.at(slot)?.epoch)).max().unwrap_or(0)
     }
 
-    /// How many slots of a workload a node holds, by its claim.
+    /// Returns the number of slots of a workload in a node's claim.
     pub fn held_by(&self, name: &WorkloadName, node: NodeId) -> u32 {
         self.claims.get(name).and_then(|c| c.get(&node)).map_or(0, |claim| claim.len())
     }
 
-    /// Those of them that end, by the same claim.
-    pub fn ending_at(&self, name: &WorkloadName, node: NodeId) -> u32 {
+    /// Returns the number of draining slots of a workload in a node's claim.
+    pub fn draining_on(&self, name: &WorkloadName, node: NodeId) -> u32 {
         let claim = self.claims.get(name).and_then(|c| c.get(&node));
-        let ending = claim.iter().flat_map(|c| &c.ranges).filter(|r| r.phase == Phase::Draining);
-        ending.fold(0, |sum, range| sum.saturating_add(range.slots.end.saturating_sub(range.slots.start)))
+        let draining = claim.iter().flat_map(|c| &c.ranges).filter(|r| r.phase == Phase::Draining);
+        draining.fold(0, |sum, range| sum.saturating_add(range.slots.end.saturating_sub(range.slots.start)))
     }
 
-    /// Whether some workload has another node stand in for this holder while it is out of reach.
-    pub fn may_be_covered(&self, holder: NodeId) -> bool {
-        let is_covered = |name: &WorkloadName| {
+    /// Returns whether any workload on this holder uses surrogates while the holder is unreachable.
+    pub fn may_have_surrogates(&self, holder: NodeId) -> bool {
+        let uses_surrogates = |name: &WorkloadName| {
             self.contracts.get(name).is_some_and(|contract| contract.replace == Replace::Surrogate)
         };
-        !self.contracts.is_empty() && self.claimed_by(holder).iter().any(is_covered)
+        !self.contracts.is_empty() && self.claimed_by(holder).iter().any(uses_surrogates)
     }
 }

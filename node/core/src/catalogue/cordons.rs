@@ -1,4 +1,4 @@
-//! Which nodes operators took out of service, among rival words.
+//! Resolves conflicting cordon records to determine which nodes are out of service.
 
 use super::Catalogue;
 use super::view::View;
@@ -10,22 +10,22 @@ use orbweave_state::record::RecordKind;
 use orbweave_trust::Roles;
 
 impl Catalogue {
-    /// Whether a node is a place for work.
+    /// Returns whether a node is open, cordoned or drained.
     pub fn service(&self, node: NodeId) -> Service {
         self.cordons.get(&node).map_or(Service::Open, |(cordon, _)| cordon.service)
     }
 
-    /// Whether a node was drained with its copies of data kept in place.
+    /// Returns whether a node was drained with its copies of data kept in place.
     pub fn keeps_data(&self, node: NodeId) -> bool {
         self.keeping_data.contains(&node)
     }
 
-    /// What was said of it last, and when. `None` if never anything was.
+    /// Returns the cordon in effect for a node and the time of its record, or `None` if there is no record.
     pub fn cordon(&self, node: NodeId) -> Option<(Cordon, Wall)> {
         self.cordons.get(&node).copied()
     }
 
-    /// Chooses among rival words about a node: the highest generation, then HLC, then author.
+    /// Selects the winning cordon record for a node: by highest generation, then HLC, then author.
     pub fn review_cordon(&mut self, ctx: &mut Context, view: &View<'_>, node: NodeId) {
         let key = node.to_string();
         let best = view
@@ -49,17 +49,17 @@ impl Catalogue {
         if before == after {
             return;
         }
-        let name = view.others.name(node);
+        let name = view.names.name(node);
         let text = match after {
-            Service::Open => format!("{name} is a place for work again"),
-            Service::Cordoned => format!("{name} is cordoned: it takes nothing new"),
-            Service::Drained => format!("{name} is drained: what it holds goes to others"),
+            Service::Open => format!("{name} is uncordoned: it accepts new work again"),
+            Service::Cordoned => format!("{name} is cordoned: it accepts no new work"),
+            Service::Drained => format!("{name} is drained: its work moves to other nodes"),
         };
         ctx.notify(Event::new(EventKind::Cordon, text).about(node));
-        self.changes.services.insert(node);
+        self.changes.service_changed.insert(node);
     }
 
-    /// After what an operator may say has changed.
+    /// Re-evaluates all cordons. Called when operator permissions change.
     pub fn review_cordons(&mut self, ctx: &mut Context, view: &View<'_>) {
         for node in self.cordons.keys().copied().collect::<Vec<_>>() {
             self.review_cordon(ctx, view, node);

@@ -1,5 +1,5 @@
-//! What holds: of rival records about one thing the one that counts, for workloads, claims, cordons and
-//! quotas. All others read it. It changes by records alone, and says [what changed](Changes).
+//! The catalogue: the workloads, claims, cordons and quotas in effect, each chosen from possibly conflicting
+//! records. All other subsystems read it. Only records change it, and it reports the effects as [`Changes`].
 
 mod claims;
 mod cordons;
@@ -9,7 +9,7 @@ mod topics;
 pub(crate) mod view;
 mod workloads;
 
-pub(crate) use quotas::short;
+pub(crate) use quotas::format_shortfall;
 pub(crate) use workloads::{Desired, need};
 
 use crate::claim::Claim;
@@ -22,67 +22,67 @@ use orbweave_trust::RollbackGuard;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// What holds.
+/// The workloads, claims, cordons and quotas that are in effect.
 pub(crate) struct Catalogue {
-    /// Against releases that are older than one that was accepted.
+    /// Rejects releases that are older than one already accepted.
     guard: RollbackGuard,
     desired: BTreeMap<WorkloadName, Desired>,
-    /// Workloads whose release is not accepted here.
+    /// Workloads whose release this node does not accept.
     refused: BTreeSet<WorkloadName>,
-    /// Workloads with rules about where their replicas may be together.
-    ruled: BTreeSet<WorkloadName>,
-    /// Workloads with a contract of their own for partitions.
+    /// Workloads with rules that restrict which replicas may be co-located.
+    constrained: BTreeSet<WorkloadName>,
+    /// Workloads with a non-default partition contract.
     contracts: BTreeMap<WorkloadName, Contract>,
     /// Workloads that subscribe to topics.
     subscribing: BTreeSet<WorkloadName>,
     /// The workloads of each application.
     applications: BTreeMap<WorkloadName, BTreeSet<WorkloadName>>,
-    /// Claims on at least one slot.
+    /// Non-empty claims, by workload and holder.
     claims: BTreeMap<WorkloadName, BTreeMap<NodeId, Arc<Claim>>>,
-    /// The same by holder, in order.
+    /// For each node, the sorted names of the workloads that it claims.
     claimed_by: BTreeMap<NodeId, Vec<WorkloadName>>,
-    /// What operators said of nodes, and when.
+    /// The cordon in effect for each node, with the time of its record.
     cordons: BTreeMap<NodeId, (Cordon, Wall)>,
     /// Drained nodes whose copies of data stay in place.
     keeping_data: BTreeSet<NodeId>,
-    /// Winning records whose author lost its rights before anybody signed a successor.
+    /// Winning records whose author lost its permissions before a successor record was signed.
     orphans: BTreeMap<WorkloadName, Record>,
     /// Whether workloads may be missing because the node has just started.
     catch_up: CatchUp,
-    /// What namespaces may have, and when that was said.
+    /// The quota of each namespace, with the time of its record.
     quotas: BTreeMap<Namespace, (Quota, Wall)>,
     changes: Changes,
 }
 
-/// The wait for the first reconciliation after a start.
+/// The state of the first reconciliation after startup.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum CatchUp {
-    /// The node has joined and knows nothing of the mesh yet.
+    /// The node has just joined, and has not received any records yet.
     Pending,
     /// The node has restarted. If no peer responds by this time, the records on its disk count as complete.
     Until(Mono),
     Done,
 }
 
-/// What others have to look at after records changed something.
+/// Changes to the catalogue that other subsystems must react to.
 #[derive(Debug, Default)]
 pub(crate) struct Changes {
     /// Workloads to evaluate.
     pub touched: BTreeSet<WorkloadName>,
-    /// Workloads of which another zone may hold slots now.
-    pub unassigned: BTreeSet<WorkloadName>,
-    /// Workloads with another specification.
-    pub specified: BTreeSet<WorkloadName>,
-    /// Workloads without any specification.
-    pub forgotten: BTreeSet<WorkloadName>,
-    /// Nodes that are a place for work, or are none any more.
-    pub services: BTreeSet<NodeId>,
-    /// Some component may not be wanted any more.
-    pub components: bool,
-    /// Some workload has another contract.
-    pub contracts: bool,
-    /// Some workload stops after another time out of sight.
-    pub stops: bool,
+    /// Workloads whose zone assignment must be recomputed.
+    pub to_reassign: BTreeSet<WorkloadName>,
+    /// Workloads whose specification changed.
+    pub spec_changed: BTreeSet<WorkloadName>,
+    /// Workloads that have no specification left.
+    pub removed: BTreeSet<WorkloadName>,
+    /// Nodes whose service state (open, cordoned or drained) changed.
+    pub service_changed: BTreeSet<NodeId>,
+    /// Whether a component may have become unused.
+    pub components_changed: bool,
+    /// Whether the partition contract of any workload changed.
+    pub contracts_changed: bool,
+    /// Whether the `stopAfter` time of any workload changed.
+    pub stop_after_changed: bool,
 }
 
 impl Catalogue {
@@ -91,7 +91,7 @@ impl Catalogue {
             guard,
             desired: BTreeMap::new(),
             refused: BTreeSet::new(),
-            ruled: BTreeSet::new(),
+            constrained: BTreeSet::new(),
             contracts: BTreeMap::new(),
             subscribing: BTreeSet::new(),
             applications: BTreeMap::new(),
@@ -106,7 +106,7 @@ impl Catalogue {
         }
     }
 
-    /// What changed since this was asked last.
+    /// Returns and clears the changes accumulated since the previous call.
     pub fn take_changes(&mut self) -> Changes {
         std::mem::take(&mut self.changes)
     }
@@ -123,37 +123,37 @@ impl Catalogue {
         &self.guard
     }
 
-    /// The specifications that hold.
+    /// Returns the specifications in effect.
     pub fn workloads(&self) -> &BTreeMap<WorkloadName, Desired> {
         &self.desired
     }
 
-    /// Workloads with rules about where their replicas may be together.
-    pub fn ruled(&self) -> &BTreeSet<WorkloadName> {
-        &self.ruled
+    /// Returns the workloads with rules that restrict which replicas may be co-located.
+    pub fn constrained(&self) -> &BTreeSet<WorkloadName> {
+        &self.constrained
     }
 
-    /// Workloads with a contract of their own for partitions.
+    /// Returns the workloads with a non-default partition contract.
     pub fn contracts(&self) -> &BTreeMap<WorkloadName, Contract> {
         &self.contracts
     }
 
-    /// The workloads of each application.
+    /// Returns the workloads of each application.
     pub fn applications(&self) -> &BTreeMap<WorkloadName, BTreeSet<WorkloadName>> {
         &self.applications
     }
 
-    /// Claims on at least one slot.
+    /// Returns the non-empty claims, by workload and holder.
     pub fn claims(&self) -> &BTreeMap<WorkloadName, BTreeMap<NodeId, Arc<Claim>>> {
         &self.claims
     }
 
-    /// The workloads that a node claims, in order.
+    /// Returns the sorted names of the workloads that a node claims.
     pub fn claimed_by(&self, node: NodeId) -> &[WorkloadName] {
         self.claimed_by.get(&node).map_or(&[], Vec::as_slice)
     }
 
-    /// What namespaces may have, and when that was said.
+    /// Returns the quota of each namespace, with the time of its record.
     pub fn quotas(&self) -> &BTreeMap<Namespace, (Quota, Wall)> {
         &self.quotas
     }

@@ -1,8 +1,10 @@
-//! Workloads that a revocation stops. They stay in the catalogue, with their voters and data.
+//! Handles workloads that are stopped by a revocation. They stay in the catalogue, with their voters and
+//! data.
 //!
-//! A revocation removes every record of the key. So `orbweave revoke` first signs a successor of each with another
-//! key: the same specification with no replicas and a [`StopMarker`] in place of its release. A node that finds no
-//! successor keeps the removed record as an *orphan* and treats it as stopped. Orphans are never sent to peers.
+//! A revocation removes every record signed by the key. So `orbweave revoke` first signs a successor of each
+//! record with another key: the same specification with no replicas and a [`StopMarker`] in place of its
+//! release. A node that finds no successor keeps the removed record as an *orphan* and treats it as stopped.
+//! Orphans are never sent to peers.
 
 use super::Catalogue;
 use crate::context::Context;
@@ -13,13 +15,13 @@ use orbweave_model::{Hash, PublicKey, Wall, WorkloadName, limit, wire};
 use orbweave_state::record::Record;
 use orbweave_trust::{Authority, Release, Roles, Strict};
 
-/// The highest generation that an orphan reports, so that a revoked key cannot exhaust the numbers.
+/// Maximum generation reported for an orphan, so that a revoked key cannot exhaust the generation numbers.
 const GENERATION_MAX: u64 = u32::MAX as u64;
-/// The size of a marker without its release.
+/// Maximum encoded size of a stop marker, excluding its release.
 const MARKER_BYTES_MAX: usize = 128;
 
-/// The `release` of a stopped specification. It is no valid release, so nodes of every version run nothing, and
-/// commands that resubmit the specification preserve it.
+/// The content of the `release` field of a stopped specification. It is not a valid release, so nodes of
+/// every version run nothing, and commands that resubmit the specification preserve it.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
 pub(crate) struct StopMarker {
@@ -27,16 +29,16 @@ pub(crate) struct StopMarker {
     pub revoked: PublicKey,
     #[n(101)]
     replicas: u32,
-    /// Absent if it is too large to fit.
+    /// The original release, or `None` if it is too large to fit.
     #[n(102)]
     release: Option<ByteVec>,
-    /// Nodes retain the component, so that the workload can be signed again.
+    /// The hash of the component, which nodes retain so that the workload can be signed again.
     #[n(103)]
     pub component: Option<Hash>,
 }
 
 impl StopMarker {
-    pub fn of(spec: &WorkloadSpec) -> Option<Self> {
+    pub fn from_spec(spec: &WorkloadSpec) -> Option<Self> {
         if spec.deleted || spec.replicas > 0 {
             return None;
         }
@@ -48,7 +50,7 @@ impl StopMarker {
     }
 }
 
-/// The text that listings show for a workload that the revocation of this key stopped.
+/// Returns the text that listings show for a workload stopped by the revocation of `key`.
 pub(super) fn stop_reason(key: PublicKey) -> String {
     format!(
         "stopped because the key {} was revoked; its data is kept: deploy it again, or run \
@@ -59,10 +61,11 @@ pub(super) fn stop_reason(key: PublicKey) -> String {
 
 #[doc(hidden)]
 impl WorkloadSpec {
-    /// The same workload, stopped because a key is revoked. A deleted or stopped workload is unchanged.
+    /// Returns a copy of this specification that is stopped because the key `revoked` was revoked. A deleted
+    /// or already stopped specification is returned unchanged.
     #[must_use]
     pub fn stopped_by(&self, revoked: PublicKey) -> Self {
-        if self.deleted || StopMarker::of(self).is_some() {
+        if self.deleted || StopMarker::from_spec(self).is_some() {
             return self.clone();
         }
         let fits = self.release.len() + MARKER_BYTES_MAX <= limit::RELEASE_BYTES_MAX;
@@ -76,27 +79,27 @@ impl WorkloadSpec {
         Self { release: wire::encode(&marker), replicas: 0, growth: None, rollout, ..self.clone() }
     }
 
-    /// The key whose revocation stopped this specification.
+    /// Returns the key whose revocation stopped this specification, if any.
     pub fn stopping_key(&self) -> Option<PublicKey> {
-        StopMarker::of(self).map(|marker| marker.revoked)
+        StopMarker::from_spec(self).map(|marker| marker.revoked)
     }
 
-    /// The specification before [`WorkloadSpec::stopped_by`].
+    /// Returns the specification as it was before [`WorkloadSpec::stopped_by`].
     pub fn before_stop(&self) -> Option<Self> {
-        let marker = StopMarker::of(self)?;
+        let marker = StopMarker::from_spec(self)?;
         let (release, replicas) = (marker.release?.into(), marker.replicas);
         Some(Self { release, replicas, growth: None, ..self.clone() })
     }
 }
 
-/// The specification that stands for an orphan.
-pub(super) fn orphaned(spec: &WorkloadSpec, author: PublicKey) -> WorkloadSpec {
+/// Returns the stopped specification that represents an orphan.
+pub(super) fn orphan_spec(spec: &WorkloadSpec, author: PublicKey) -> WorkloadSpec {
     WorkloadSpec { generation: spec.generation.min(GENERATION_MAX), ..spec.stopped_by(author) }
 }
 
 impl Catalogue {
-    /// Makes orphans of the winning records whose authors have just lost their rights. A record that arrived after
-    /// the revocation was signed is not kept, whatever date it carries.
+    /// Keeps, as orphans, the winning records whose authors have just lost their permissions. A record that
+    /// arrived after the revocation was signed is not kept, regardless of its timestamp.
     pub fn adopt_orphans(&mut self, authority: &Authority, revoked_at: impl Fn() -> Wall) {
         let is_lost = |record: &Record| !authority.was_entrusted(&record.id().author, Roles::OPERATE);
         let mut lost = self.desired.iter().filter(|(_, desired)| is_lost(&desired.record)).peekable();
@@ -116,17 +119,19 @@ impl Catalogue {
         }
     }
 
-    /// The arrival times of the records on the disk are unknown: their dates stand in.
+    /// Sets the arrival time of each restored record to its timestamp, because arrival times are not
+    /// persisted.
     pub fn mark_restored(&mut self) {
         self.desired.values_mut().for_each(|desired| desired.received = desired.hlc.wall);
     }
 
-    /// Whether the winning record of a workload is an orphan.
+    /// Returns whether the winning record of a workload is an orphan.
     pub fn is_orphan(&self, name: &WorkloadName) -> bool {
         self.orphans.contains_key(name)
     }
 
-    /// The orphan of a workload, unless the best valid record supersedes it by generation or by date.
+    /// Returns the orphan of a workload, or removes it if the best valid record supersedes it by generation
+    /// or timestamp.
     pub(super) fn current_orphan(
         &mut self,
         ctx: &mut Context,

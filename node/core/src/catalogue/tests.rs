@@ -1,4 +1,4 @@
-//! What holds, rule by rule.
+//! Unit tests of the catalogue.
 
 use super::view::View;
 use super::{Catalogue, Changes};
@@ -7,7 +7,7 @@ use crate::context::Context;
 use crate::cordon::{Cordon, Service};
 use crate::quota::Quota;
 use crate::records::View as Rights;
-use crate::testing::{BEGIN, Names, Papers};
+use crate::testing::{START_TIME, ShortIdNames, TestMesh};
 use crate::workload::{Rollout, WorkloadSpec};
 use crate::zones::Zones;
 use orbweave_golden::pinned;
@@ -24,7 +24,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 struct Bench {
-    papers: Papers,
+    papers: TestMesh,
     store: Store,
     ctx: Context,
     catalogue: Catalogue,
@@ -32,48 +32,49 @@ struct Bench {
 
 impl Bench {
     fn new() -> Self {
-        let papers = Papers::new();
+        let papers = TestMesh::new();
         let (ctx, catalogue) = (papers.context(1), Catalogue::new(RollbackGuard::new()));
         Self { papers, store: Store::new(1), ctx, catalogue }
     }
 
-    fn act<T>(&mut self, act: impl FnOnce(&mut Catalogue, &mut Context, &View<'_>) -> T) -> T {
+    fn with_view<T>(&mut self, act: impl FnOnce(&mut Catalogue, &mut Context, &View<'_>) -> T) -> T {
         let view = View {
             store: &self.store,
             authority: &self.papers.authority,
-            is_many_zones: false,
-            others: &Names,
+            is_multi_zone: false,
+            names: &ShortIdNames,
         };
         act(&mut self.catalogue, &mut self.ctx, &view)
     }
 
-    /// A key says something so many seconds after the beginning.
-    fn say(&mut self, by: &SecretKey, second: u64, kind: RecordKind, key: &str, body: Vec<u8>) {
-        let hlc = Hlc { wall: BEGIN.wall + Duration::from_secs(second), count: 0 };
+    /// Stores a record signed by `by`, dated `second` seconds after the start of the test.
+    fn store_record(&mut self, by: &SecretKey, second: u64, kind: RecordKind, key: &str, body: Vec<u8>) {
+        let hlc = Hlc { wall: START_TIME.wall + Duration::from_secs(second), count: 0 };
         let bytes = Record::sign(by, self.papers.mesh, kind, key, hlc, body);
         self.store.merge(Record::open(&bytes, self.papers.mesh, &*self.ctx.check).unwrap());
     }
 
-    /// A key hands in a specification, and what changes by that.
-    fn specify(&mut self, by: &SecretKey, second: u64, name: &str, spec: &WorkloadSpec) -> Changes {
-        self.say(by, second, RecordKind::WORKLOAD, name, spec.encode());
+    /// Submits a specification signed by `by`, and returns the resulting changes.
+    fn deploy(&mut self, by: &SecretKey, second: u64, name: &str, spec: &WorkloadSpec) -> Changes {
+        self.store_record(by, second, RecordKind::WORKLOAD, name, spec.encode());
         let name = workload(name);
-        self.act(|catalogue, ctx, view| catalogue.review_workload(ctx, view, &name));
+        self.with_view(|catalogue, ctx, view| catalogue.review_workload(ctx, view, &name));
         self.catalogue.take_changes()
     }
 
     fn spec(&self, generation: u64, replicas: u32) -> WorkloadSpec {
-        let release = self.papers.release("program", BEGIN.wall);
+        let release = self.papers.release("program", START_TIME.wall);
         let need = Resources { instances: 1, ..Resources::default() };
         WorkloadSpec { deleted: false, replicas, release, need, ..WorkloadSpec::deletion(generation) }
     }
 
-    /// Applies a revocation that was signed in this second, as `Node::evict` does.
+    /// Applies a revocation that was signed at the given second, as `Node::evict` does.
     fn revoke(&mut self, key: PublicKey, second: u64) {
         self.papers.revoke(key);
-        self.catalogue.adopt_orphans(&self.papers.authority, || BEGIN.wall + Duration::from_secs(second));
+        self.catalogue
+            .adopt_orphans(&self.papers.authority, || START_TIME.wall + Duration::from_secs(second));
         self.store.bar(key);
-        self.act(|catalogue, ctx, view| catalogue.review_workload(ctx, view, &workload("shop")));
+        self.with_view(|catalogue, ctx, view| catalogue.review_workload(ctx, view, &workload("shop")));
     }
 
     fn replicas(&self, name: &str) -> Option<u32> {
@@ -86,97 +87,101 @@ fn workload(name: &str) -> WorkloadName {
 }
 
 #[test]
-fn of_rival_specifications_the_highest_generation_holds_and_then_the_latest() {
+fn conflicting_specifications_are_resolved_by_generation_then_time() {
     let mut bench = Bench::new();
     let (one, other) = (bench.papers.operator.clone(), bench.papers.second_operator.clone());
-    bench.specify(&one, 1, "shop", &bench.spec(2, 2));
-    bench.specify(&other, 5, "shop", &bench.spec(1, 1));
+    bench.deploy(&one, 1, "shop", &bench.spec(2, 2));
+    bench.deploy(&other, 5, "shop", &bench.spec(1, 1));
     assert_eq!(bench.replicas("shop"), Some(2));
-    bench.specify(&other, 6, "shop", &bench.spec(2, 3));
+    bench.deploy(&other, 6, "shop", &bench.spec(2, 3));
     assert_eq!(bench.replicas("shop"), Some(3));
-    bench.specify(&one, 7, "shop", &WorkloadSpec::deletion(3));
+    bench.deploy(&one, 7, "shop", &WorkloadSpec::deletion(3));
     assert_eq!(bench.replicas("shop"), Some(0));
 }
 
 #[test]
-fn what_a_stranger_says_does_not_count() {
+fn specification_from_an_unauthorized_key_is_ignored() {
     let mut bench = Bench::new();
-    let stranger = SecretKey::from_bytes([9; 32]);
-    let changes = bench.specify(&stranger, 1, "shop", &bench.spec(1, 1));
+    let unauthorized = SecretKey::from_bytes([9; 32]);
+    let changes = bench.deploy(&unauthorized, 1, "shop", &bench.spec(1, 1));
     assert_eq!(bench.replicas("shop"), None);
-    assert!(changes.forgotten.contains(&workload("shop")));
+    assert!(changes.removed.contains(&workload("shop")));
 }
 
 #[test]
-fn a_release_whose_time_has_not_come_is_accepted_once_it_has() {
+fn future_dated_release_is_accepted_once_it_becomes_valid() {
     let mut bench = Bench::new();
     let (operator, later) = (bench.papers.operator.clone(), Duration::from_secs(60));
-    let release = bench.papers.release("program", BEGIN.wall + later);
-    bench.specify(&operator, 1, "shop", &WorkloadSpec { release, ..bench.spec(1, 1) });
+    let release = bench.papers.release("program", START_TIME.wall + later);
+    bench.deploy(&operator, 1, "shop", &WorkloadSpec { release, ..bench.spec(1, 1) });
     let is_good = |bench: &Bench| bench.catalogue.workloads()[&workload("shop")].release.is_ok();
     assert!(!is_good(&bench));
-    bench.act(|catalogue, ctx, view| catalogue.tick_releases(ctx, view));
+    bench.with_view(|catalogue, ctx, view| catalogue.tick_releases(ctx, view));
     assert!(!is_good(&bench));
-    bench.ctx.now.wall = BEGIN.wall + later;
-    bench.act(|catalogue, ctx, view| catalogue.tick_releases(ctx, view));
+    bench.ctx.now.wall = START_TIME.wall + later;
+    bench.with_view(|catalogue, ctx, view| catalogue.tick_releases(ctx, view));
     assert!(is_good(&bench));
 }
 
 #[test]
-fn workloads_that_keep_apart_are_looked_at_together() {
+fn workloads_that_must_be_kept_apart_are_evaluated_together() {
     let mut bench = Bench::new();
     let operator = bench.papers.operator.clone();
     let policy = Some(Policy { apart_from: vec![workload("noisy")], ..Policy::default() });
-    bench.specify(&operator, 1, "quiet", &WorkloadSpec { policy, ..bench.spec(1, 1) });
-    let changes = bench.specify(&operator, 2, "noisy", &bench.spec(1, 1));
+    bench.deploy(&operator, 1, "quiet", &WorkloadSpec { policy, ..bench.spec(1, 1) });
+    let changes = bench.deploy(&operator, 2, "noisy", &bench.spec(1, 1));
     assert_eq!(changes.touched.into_iter().collect::<Vec<_>>(), [workload("noisy"), workload("quiet")]);
-    let changes = bench.specify(&operator, 3, "other", &bench.spec(1, 1));
+    let changes = bench.deploy(&operator, 3, "other", &bench.spec(1, 1));
     assert_eq!(changes.touched.into_iter().collect::<Vec<_>>(), [workload("other")]);
 }
 
 #[test]
-fn a_quota_covers_workloads_in_the_order_in_which_they_asked() {
+fn quota_covers_workloads_in_request_order() {
     let mut bench = Bench::new();
     let (operator, admission) = (bench.papers.operator.clone(), bench.papers.admission.clone());
-    bench.specify(&operator, 1, "late", &grown(bench.spec(1, 4), 9));
-    bench.specify(&operator, 2, "early", &grown(bench.spec(1, 4), 1));
+    bench.deploy(&operator, 1, "late", &requested_at(bench.spec(1, 4), 9));
+    bench.deploy(&operator, 2, "early", &requested_at(bench.spec(1, 4), 1));
     let quota = Quota { generation: 1, bounds: Bounds { instances: Some(5), ..Bounds::default() } };
     let namespace = bench.spec(1, 1).namespace();
-    bench.say(&operator, 3, RecordKind::QUOTA, namespace.as_str(), quota.encode());
-    bench.act(|catalogue, ctx, view| catalogue.review_quota(ctx, view, &namespace));
-    assert_eq!((bench.replicas("early"), bench.replicas("late")), (Some(4), Some(4)), "no right to bound it");
-    bench.say(&admission, 4, RecordKind::QUOTA, namespace.as_str(), quota.encode());
-    bench.act(|catalogue, ctx, view| catalogue.review_quota(ctx, view, &namespace));
+    bench.store_record(&operator, 3, RecordKind::QUOTA, namespace.as_str(), quota.encode());
+    bench.with_view(|catalogue, ctx, view| catalogue.review_quota(ctx, view, &namespace));
+    assert_eq!(
+        (bench.replicas("early"), bench.replicas("late")),
+        (Some(4), Some(4)),
+        "an operator key may not set a quota"
+    );
+    bench.store_record(&admission, 4, RecordKind::QUOTA, namespace.as_str(), quota.encode());
+    bench.with_view(|catalogue, ctx, view| catalogue.review_quota(ctx, view, &namespace));
     assert_eq!((bench.replicas("early"), bench.replicas("late")), (Some(4), Some(1)));
-    let why = bench.catalogue.uncovered_in_words(&workload("late"), 1).unwrap();
+    let why = bench.catalogue.quota_refusal(&workload("late"), 1).unwrap();
     assert!(why.contains("covers 1 of 4 replicas"), "{why}");
-    assert_eq!(bench.catalogue.uncovered_in_words(&workload("late"), 0), None);
+    assert_eq!(bench.catalogue.quota_refusal(&workload("late"), 0), None);
 }
 
-/// The same, asked for in this second.
-fn grown(mut spec: WorkloadSpec, second: u64) -> WorkloadSpec {
-    spec.grow_from(None, Wall(BEGIN.wall.0 + second));
+/// Returns `spec` with its replicas marked as requested at the given second.
+fn requested_at(mut spec: WorkloadSpec, second: u64) -> WorkloadSpec {
+    spec.grow_from(None, Wall(START_TIME.wall.0 + second));
     spec
 }
 
 #[test]
-fn of_rival_cordons_the_highest_generation_holds() {
+fn conflicting_cordons_are_resolved_by_generation() {
     let mut bench = Bench::new();
     let (one, other) = (bench.papers.operator.clone(), bench.papers.second_operator.clone());
     let node = NodeId([7; 32]);
-    let mut say = |by: &SecretKey, second, generation, service| {
+    let mut apply = |by: &SecretKey, second, generation, service| {
         let body = Cordon { generation, service }.encode();
-        bench.say(by, second, RecordKind::CORDON, &node.to_string(), body);
-        bench.act(|catalogue, ctx, view| catalogue.review_cordon(ctx, view, node));
-        (bench.catalogue.service(node), bench.catalogue.take_changes().services.contains(&node))
+        bench.store_record(by, second, RecordKind::CORDON, &node.to_string(), body);
+        bench.with_view(|catalogue, ctx, view| catalogue.review_cordon(ctx, view, node));
+        (bench.catalogue.service(node), bench.catalogue.take_changes().service_changed.contains(&node))
     };
-    assert_eq!(say(&one, 1, 2, Service::Drained), (Service::Drained, true));
-    assert_eq!(say(&other, 5, 1, Service::Open), (Service::Drained, false));
-    assert_eq!(say(&other, 6, 3, Service::Open), (Service::Open, true));
+    assert_eq!(apply(&one, 1, 2, Service::Drained), (Service::Drained, true));
+    assert_eq!(apply(&other, 5, 1, Service::Open), (Service::Drained, false));
+    assert_eq!(apply(&other, 6, 3, Service::Open), (Service::Open, true));
 }
 
 #[test]
-fn claims_are_known_by_workload_and_by_holder_until_they_are_given_up() {
+fn claims_are_indexed_by_workload_and_holder_until_released() {
     let mut bench = Bench::new();
     let (name, node) = (workload("shop"), NodeId([7; 32]));
     let claim = |epoch| Claim::of((0..3).map(|slot| ClaimRange::one(slot, epoch, Phase::Running, 0, None)));
@@ -193,50 +198,51 @@ fn claims_are_known_by_workload_and_by_holder_until_they_are_given_up() {
 #[test]
 fn a_revoked_operators_workload_is_stopped_until_a_valid_key_deploys_it() {
     let mut bench = Bench::new();
-    let (stays, leaves) = (bench.papers.operator.clone(), bench.papers.second_operator.clone());
-    bench.specify(&stays, 1, "shop", &bench.spec(1, 1));
-    bench.specify(&leaves, 2, "shop", &bench.spec(u64::MAX, 2));
-    bench.revoke(leaves.public(), 3);
+    let (valid_key, revoked_key) = (bench.papers.operator.clone(), bench.papers.second_operator.clone());
+    bench.deploy(&valid_key, 1, "shop", &bench.spec(1, 1));
+    bench.deploy(&revoked_key, 2, "shop", &bench.spec(u64::MAX, 2));
+    bench.revoke(revoked_key.public(), 3);
     let stopped = bench.catalogue.workloads()[&workload("shop")].clone();
-    assert_eq!((stopped.slots(), stopped.revoked), (0, Some(leaves.public())));
+    assert_eq!((stopped.slots(), stopped.revoked), (0, Some(revoked_key.public())));
     assert_eq!(stopped.spec.before_stop().map(|spec| spec.replicas), Some(2));
     assert_eq!(bench.catalogue.components().len(), 1);
-    bench.specify(&stays, 4, "shop", &bench.spec(stopped.spec.generation + 1, 3));
+    bench.deploy(&valid_key, 4, "shop", &bench.spec(stopped.spec.generation + 1, 3));
     assert_eq!(bench.replicas("shop"), Some(3));
 }
 
 #[test]
 fn a_backdated_record_that_arrived_after_its_revocation_was_signed_has_no_lasting_effect() {
     let mut bench = Bench::new();
-    let (stays, leaves) = (bench.papers.operator.clone(), bench.papers.second_operator.clone());
-    bench.specify(&stays, 1, "shop", &bench.spec(1, 1));
-    bench.ctx.now.wall = BEGIN.wall + Duration::from_secs(10);
-    bench.specify(&leaves, 2, "shop", &WorkloadSpec::deletion(2));
-    bench.revoke(leaves.public(), 5);
+    let (valid_key, revoked_key) = (bench.papers.operator.clone(), bench.papers.second_operator.clone());
+    bench.deploy(&valid_key, 1, "shop", &bench.spec(1, 1));
+    bench.ctx.now.wall = START_TIME.wall + Duration::from_secs(10);
+    bench.deploy(&revoked_key, 2, "shop", &WorkloadSpec::deletion(2));
+    bench.revoke(revoked_key.public(), 5);
     assert_eq!(bench.replicas("shop"), Some(1));
 }
 
 #[test]
 fn a_revoked_release_does_not_roll_back() {
     let mut bench = Bench::new();
-    let (operator, leaves) = (bench.papers.operator.clone(), SecretKey::from_bytes([9; 32]));
-    delegate(&mut bench, &leaves, Roles::PUBLISH, 100);
+    let (operator, revoked_key) = (bench.papers.operator.clone(), SecretKey::from_bytes([9; 32]));
+    delegate(&mut bench, &revoked_key, Roles::PUBLISH, 100);
     let before = bench.spec(1, 1);
     let mut statement = Release::read(&before.release, &*bench.ctx.check).unwrap();
-    statement.publisher = leaves.public();
+    statement.publisher = revoked_key.public();
     let previous = Some(before.revision());
     let rollout =
         Rollout { max_unavailable: 1, settle_ms: 0, paused: false, previous, attempt: None, proven: None };
-    let spec = WorkloadSpec { release: statement.sign(&leaves), rollout: Some(rollout), ..bench.spec(2, 1) };
-    bench.specify(&operator, 1, "shop", &spec);
+    let spec =
+        WorkloadSpec { release: statement.sign(&revoked_key), rollout: Some(rollout), ..bench.spec(2, 1) };
+    bench.deploy(&operator, 1, "shop", &spec);
     let releases = |bench: &Bench| bench.catalogue.workloads()[&workload("shop")].releases().count();
     assert_eq!(releases(&bench), 2);
-    bench.revoke(leaves.public(), 2);
+    bench.revoke(revoked_key.public(), 2);
     assert_eq!(releases(&bench), 0);
 }
 
 fn delegate(bench: &mut Bench, key: &SecretKey, roles: Roles, seconds: u64) {
-    let not_after = BEGIN.wall + Duration::from_secs(seconds);
+    let not_after = START_TIME.wall + Duration::from_secs(seconds);
     let root = SecretKey::from_bytes([201; 32]);
     let document =
         TrustStatement::Delegate { key: key.public(), roles, not_after }.sign(bench.papers.mesh, &[&root]);
@@ -248,11 +254,11 @@ fn an_expired_delegation_covers_older_records_from_peers_but_no_submission() {
     let mut bench = Bench::new();
     let key = SecretKey::from_bytes([9; 32]);
     delegate(&mut bench, &key, Roles::OPERATE, 100);
-    bench.ctx.now.wall = BEGIN.wall + Duration::from_secs(200);
+    bench.ctx.now.wall = START_TIME.wall + Duration::from_secs(200);
     let (nodes, zones) = (BTreeMap::new(), Zones::new(Timing::default()));
     let rights = Rights { authority: &bench.papers.authority, nodes: &nodes, zones: &zones };
     let accepts = |second| {
-        let hlc = Hlc { wall: BEGIN.wall + Duration::from_secs(second), count: 0 };
+        let hlc = Hlc { wall: START_TIME.wall + Duration::from_secs(second), count: 0 };
         let bytes = Record::sign(
             &key,
             bench.papers.mesh,
@@ -271,7 +277,7 @@ fn an_expired_delegation_covers_older_records_from_peers_but_no_submission() {
 }
 
 #[test]
-fn the_stop_marker_keeps_its_encoding_and_is_no_release() {
+fn stop_marker_encoding_is_stable_and_is_not_a_valid_release() {
     let bench = Bench::new();
     let spec = bench.spec(1, 2);
     let release = pinned!("stop-marker", &spec.stopped_by(PublicKey([4; 32])).release);

@@ -1,23 +1,23 @@
-//! Which workloads subscribe to which topics.
+//! Tracks which workloads subscribe to which topics.
 
 use super::Catalogue;
 use crate::messaging::{Topic, Topics};
 use orbweave_model::WorkloadName;
 
 impl Catalogue {
-    /// The topics of a workload that is to run; none if it is deleted or not known.
+    /// Returns the topics of a workload, or `None` if it is deleted or unknown.
     pub fn topics_of(&self, name: &WorkloadName) -> Option<&Topics> {
         self.desired.get(name).filter(|desired| !desired.spec.deleted).map(|desired| &*desired.topics)
     }
 
-    /// The workloads that subscribe to a topic.
+    /// Returns the workloads that subscribe to a topic.
     pub fn subscribers(&self, topic: &Topic) -> Vec<WorkloadName> {
         let subscribes = |name: &&WorkloadName| self.topics_of(name).is_some_and(|t| t.subscribes_to(topic));
         self.subscribing.iter().filter(subscribes).cloned().collect()
     }
 
-    /// Keeps the list of workloads that subscribe to anything.
-    pub(super) fn note_topics(&mut self, name: &WorkloadName) {
+    /// Updates a workload's entry in the set of subscribing workloads.
+    pub(super) fn index_subscriptions(&mut self, name: &WorkloadName) {
         if self.topics_of(name).is_some_and(|topics| !topics.subscribes.is_empty()) {
             self.subscribing.insert(name.clone());
         } else {

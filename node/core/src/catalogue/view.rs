@@ -1,19 +1,19 @@
-//! What the catalogue asks of the rest of the node. It reads it, and changes nothing of it.
+//! The catalogue's read-only view of the rest of the node.
 
 use orbweave_model::NodeId;
 use orbweave_state::store::Store;
 use orbweave_trust::Authority;
 
-/// The rest of the node at this moment.
+/// A read-only view of the current state of the rest of the node.
 pub(crate) struct View<'a> {
     /// All records.
     pub store: &'a Store,
     pub authority: &'a Authority,
-    pub is_many_zones: bool,
-    pub others: &'a dyn Others,
+    pub is_multi_zone: bool,
+    pub names: &'a dyn NodeNames,
 }
 
-pub(crate) trait Others {
-    /// A node's name for people.
+pub(crate) trait NodeNames {
+    /// Returns a node's display name.
     fn name(&self, node: NodeId) -> String;
 }

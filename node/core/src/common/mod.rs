@@ -1,15 +1,15 @@
-//! Small things that several parts need.
+//! Utilities shared by several subsystems.
 
-mod joined;
+mod cbor;
 mod quorum;
 
-pub(crate) use joined::joined;
+pub(crate) use cbor::concat_cbor_maps;
 pub(crate) use orbweave_model::Backoff;
 pub(crate) use quorum::Quorum;
 
 use std::time::Duration;
 
-/// A round trip as candidates are compared by it.
+/// Converts a round-trip time to microseconds, saturating, for comparing candidates.
 pub(crate) fn microseconds(rtt: Duration) -> u32 {
     u32::try_from(rtt.as_micros()).unwrap_or(u32::MAX)
 }

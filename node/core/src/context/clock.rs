@@ -1,232 +1,240 @@
-//! The wall clock that judges certificates and records: the operating system's, corrected by
-//! what authenticated peers say.
+//! The wall clock used to validate certificates and records: the system clock, corrected by the times that
+//! authenticated peers report.
 //!
-//! Three views decide, and two that agree outvote the third: this machine's clock, what this node
-//! wrote down before, and the peers. One peer alone moves nothing, unless the machine's clock is
-//! surely wrong. So a node that boots in 1970, or an hour ahead, still works, and what it wrote
-//! down under a wrong clock does not bind it for ever.
+//! There are three sources, and two that agree outvote the third: the system clock, the latest time that this
+//! node persisted, and the peers. A single peer has no effect unless the system clock is certainly wrong. So
+//! a node that boots in 1970, or an hour ahead, still works, and a time persisted under a wrong clock does
+//! not bind it forever.
 //!
-//! Peers are told what the machine's clock shows, not what was made of it: nodes that told one
-//! another their corrected time would go on confirming it after all their clocks were set right.
+//! A node reports its system time to peers, not its corrected time. Otherwise nodes would keep confirming one
+//! another's corrections after all their clocks were fixed.
 
 use orbweave_model::{Mono, NodeId, Now, Wall, limit};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Peers whose clocks are compared, at least.
+/// Minimum number of peers needed to outvote the system clock.
 const PEERS_MIN: usize = 2;
-/// Peers whose last word is remembered.
+/// Maximum number of peers whose latest reading is kept.
 const PEERS_MAX: usize = 16;
-/// Clocks agree that differ by no more than twice this.
+/// Two clocks agree if they differ by at most twice this many milliseconds.
 const TOLERANCE_MS: i64 = 5_000;
-/// A wall clock that moved so much more than the monotonic one was set.
-const STEP_MS: i64 = 2_000;
-/// Readings of peers may have been a little ahead when they were written down.
+/// A wall clock that deviates from the monotonic clock by more than this is considered to have been stepped.
+const STEP_THRESHOLD_MS: i64 = 2_000;
+/// Maximum amount by which a persisted time may be ahead, because it can stem from a peer's slightly fast
+/// clock.
 pub(crate) const WRITTEN_AHEAD_MAX: Duration = Duration::from_secs(2 * limit::CLOCK_AHEAD_MAX.as_secs());
-/// A peer that was silent for longer disputes nothing: two attempts to reach it, and some more.
+/// Time after which a silent peer's reading stops disputing the local clock: two connection attempts plus a
+/// margin.
 const DISPUTE_MAX: Duration = Duration::from_secs(150);
-/// The farthest that a peer's clock can be from this one's.
+/// Maximum offset of a peer's clock from the local one, in milliseconds.
 const AHEAD_MS_MAX: i64 = 200 * 366 * 24 * 3_600_000;
 
-/// What the clocks of peers say of this machine's.
+/// The result of comparing the system clock with the clocks of peers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Verdict {
-    /// They agree, or nobody said anything.
+    /// The clocks agree, or no peer has reported its time.
     #[default]
-    Fine,
-    /// Most clocks are behind this machine's by so much; ahead of it where this is negative.
-    Off(i64),
-    /// The only peer that was heard is behind by so much: nobody can tell which clock is right.
+    InSync,
+    /// The system clock is ahead of the majority by this many milliseconds, or behind it if negative.
+    Skewed(i64),
+    /// The only peer that reported its time is behind by this many milliseconds, so it is unknown which clock
+    /// is right.
     Disputed(NodeId, i64),
 }
 
-/// How far a peer's clock was ahead when it was last heard.
+/// The latest measured offset of a peer's clock from the system clock.
 #[derive(Debug, Clone, Copy)]
 struct Reading {
     ahead_ms: i64,
-    /// Its place among all readings.
-    number: u64,
+    /// The sequence number of this reading, used to evict the oldest one.
+    sequence: u64,
     at: Mono,
 }
 
-/// Wall time as this node believes it.
+/// The node's corrected wall clock.
 #[derive(Debug, Default)]
 pub struct Clock {
     floor: Wall,
-    /// No clock shows an earlier time unless it is wrong.
-    born: Wall,
+    /// When this node became a member. A clock that shows an earlier time is wrong.
+    joined_at: Wall,
     readings: BTreeMap<NodeId, Reading>,
-    count: u64,
+    reading_count: u64,
     offset_ms: i64,
-    /// The operating system's time lies before what this node wrote down.
-    lost: bool,
-    /// What was said of it last.
-    said: Verdict,
+    /// Whether the system time is earlier than a time that this node persisted.
+    is_behind_floor: bool,
+    /// The most recently reported verdict.
+    last_verdict: Verdict,
 }
 
 impl Clock {
-    /// A clock that shows no time before `floor`, unless other clocks agree on one.
+    /// Creates a clock that shows no time before `floor`, unless other clocks agree on an earlier one.
     pub fn new(floor: Wall) -> Self {
         Self { floor, ..Self::default() }
     }
 
-    /// This node became a member then.
-    pub fn begin(&mut self, born: Wall) {
-        self.born = born;
+    /// Sets the time at which this node became a member.
+    pub fn set_joined_at(&mut self, joined_at: Wall) {
+        self.joined_at = joined_at;
     }
 
-    /// The operating system may show a time before what this node already saw. One of the two is
-    /// wrong: it goes on from there until a peer knows better.
+    /// Handles a system time that is earlier than the floor. One of the two is wrong, so the clock continues
+    /// from the floor until a peer corrects it.
     pub fn start(&mut self, wall: Wall) {
-        if self.floor > self.uncut(wall) + WRITTEN_AHEAD_MAX {
-            self.offset_ms = difference(self.floor, wall);
-            self.lost = true;
+        if self.floor > self.unclamped(wall) + WRITTEN_AHEAD_MAX {
+            self.offset_ms = difference_ms(self.floor, wall);
+            self.is_behind_floor = true;
         }
     }
 
-    /// The corrected time.
+    /// Returns the corrected time for the system time `wall`.
     pub fn read(&self, wall: Wall) -> Wall {
-        self.uncut(wall).max(self.floor)
+        self.unclamped(wall).max(self.floor)
     }
 
-    /// The time that peers are told.
-    pub fn told(&self, wall: Wall) -> Wall {
-        if wall < self.born { self.read(wall) } else { wall }
+    /// Returns the time to report to peers: the system time, unless it is certainly wrong.
+    pub fn time_for_peers(&self, wall: Wall) -> Wall {
+        if wall < self.joined_at { self.read(wall) } else { wall }
     }
 
-    /// What the time would be if nothing had been written down yet.
-    fn uncut(&self, wall: Wall) -> Wall {
+    /// Returns the corrected time without applying the floor.
+    fn unclamped(&self, wall: Wall) -> Wall {
         Wall(wall.0.saturating_add_signed(self.offset_ms))
     }
 
-    /// Takes note of what was written down at this time: the clock does not go behind it.
-    pub fn raise(&mut self, seen: Wall) {
+    /// Raises the floor to a time that was persisted, so that the clock does not go back before it.
+    pub fn raise_floor(&mut self, seen: Wall) {
         self.floor = self.floor.max(seen);
     }
 
-    /// Both clocks went on. Where the wall clock was set meanwhile, what peers said
-    /// of it is as much off as it was moved.
-    pub fn advanced(&mut self, before: Now, now: Now) {
+    /// Handles the passing of time from `before` to `now`. If the wall clock was stepped in between, adjusts
+    /// the peers' readings by the same amount.
+    pub fn on_time_advanced(&mut self, before: Now, now: Now) {
         let passed = i128::from(now.mono.0.saturating_sub(before.mono.0) / 1_000_000);
         let step = i128::from(now.wall.0) - i128::from(before.wall.0) - passed;
         let step = i64::try_from(step).unwrap_or(0);
-        if step.abs() > STEP_MS {
-            // The time until now is a view too: with a peer that agrees it outvotes a clock that is set.
-            let is_held = self.readings.values().any(|reading| self.agrees(reading.ahead_ms));
-            self.lost |= now.wall < self.born;
+        if step.abs() > STEP_THRESHOLD_MS {
+            // The time before the step is a source too: together with one agreeing peer, it outvotes the
+            // stepped clock.
+            let is_confirmed = self.readings.values().any(|reading| self.agrees(reading.ahead_ms));
+            self.is_behind_floor |= now.wall < self.joined_at;
             for reading in self.readings.values_mut() {
                 reading.ahead_ms = reading.ahead_ms.saturating_sub(step);
             }
-            if self.lost || is_held || self.readings.len() >= PEERS_MIN {
+            if self.is_behind_floor || is_confirmed || self.readings.len() >= PEERS_MIN {
                 self.offset_ms = self.offset_ms.saturating_sub(step);
             }
-            // A lost clock that was set is believed, if time does not go back by it.
-            if self.lost && self.offset_ms <= TOLERANCE_MS {
-                (self.offset_ms, self.lost) = (0, false);
+            // If the system clock was behind the floor, trust its new time, provided that time does not go
+            // backwards.
+            if self.is_behind_floor && self.offset_ms <= TOLERANCE_MS {
+                (self.offset_ms, self.is_behind_floor) = (0, false);
             }
-            // Set to before what was seen, it would stand still until true time caught up.
+            // A clock stepped to before the floor would otherwise stand still until real time caught up.
             self.start(now.wall);
         }
     }
 
-    /// A peer is no member any more, and its word counts no longer.
-    pub fn forget(&mut self, peer: NodeId) {
+    /// Removes the reading of a peer that has ceased to be a member.
+    pub fn remove_peer(&mut self, peer: NodeId) {
         self.readings.remove(&peer);
     }
 
-    /// An authenticated peer told its time.
-    pub fn peer_says(&mut self, peer: NodeId, now: Now, theirs: Wall) {
+    /// Records the time that an authenticated peer reported, and updates the correction.
+    pub fn on_peer_time(&mut self, peer: NodeId, now: Now, theirs: Wall) {
         if self.readings.len() >= PEERS_MAX
             && !self.readings.contains_key(&peer)
-            && let Some(oldest) = self.readings.iter().min_by_key(|(_, r)| r.number).map(|(id, _)| *id)
+            && let Some(oldest) = self.readings.iter().min_by_key(|(_, r)| r.sequence).map(|(id, _)| *id)
         {
             self.readings.remove(&oldest);
         }
-        self.count += 1;
-        let ahead_ms = difference(theirs, now.wall).clamp(-AHEAD_MS_MAX, AHEAD_MS_MAX);
-        self.readings.insert(peer, Reading { ahead_ms, number: self.count, at: now.mono });
-        self.compare(now.wall);
+        self.reading_count += 1;
+        let ahead_ms = difference_ms(theirs, now.wall).clamp(-AHEAD_MS_MAX, AHEAD_MS_MAX);
+        self.readings.insert(peer, Reading { ahead_ms, sequence: self.reading_count, at: now.mono });
+        self.update_offset(now.wall);
     }
 
-    /// Goes by the largest set of clocks that agree, as NTP does: however many others were set wrong, each
-    /// is wrong in its own way. Where this machine's clock is surely wrong one peer suffices: one
-    /// that lies can make this node date its records ahead, and others then hold them back.
-    fn compare(&mut self, wall: Wall) {
+    /// Sets the correction from the largest set of clocks that agree, as NTP does: wrong clocks are unlikely
+    /// to agree with one another. If the system clock is certainly wrong, one peer suffices. A lying peer can
+    /// then make this node date its records in the future, which other nodes hold back.
+    fn update_offset(&mut self, wall: Wall) {
         let peers: Vec<i64> = self.readings.values().map(|reading| reading.ahead_ms).collect();
-        // This machine's own clock is one of them, unless it is surely wrong.
-        let mut views: Vec<i64> = peers.iter().copied().chain((wall >= self.born).then_some(0)).collect();
+        // The system clock takes part too, unless it is certainly wrong.
+        let mut views: Vec<i64> =
+            peers.iter().copied().chain((wall >= self.joined_at).then_some(0)).collect();
         views.sort_unstable();
-        // Of two in the middle the earlier: time that went on too far never comes back.
+        // Use the lower median: a jump too far forward cannot be undone.
         let median = views[(views.len() - 1) / 2];
         let support = |view: i64| views.iter().filter(|other| is_near(**other, view)).count();
         let order = |view: &i64| (support(*view), Reverse(view.abs_diff(median)));
         let Some(best) = peers.into_iter().max_by_key(order) else { return };
-        if wall >= self.born && support(0) >= support(best).max(2) {
-            (self.offset_ms, self.lost) = (0, false);
-        } else if self.lost || support(best) >= 2 {
+        if wall >= self.joined_at && support(0) >= support(best).max(2) {
+            (self.offset_ms, self.is_behind_floor) = (0, false);
+        } else if self.is_behind_floor || support(best) >= 2 {
             self.offset_ms = best;
         }
         self.lower_floor(wall);
     }
 
-    /// What was written down at a later time than two clocks show was written by a wrong one.
+    /// Lowers the floor if two clocks agree on an earlier time, which shows that it was persisted under a
+    /// wrong clock.
     fn lower_floor(&mut self, wall: Wall) {
-        let time = self.uncut(wall);
+        let time = self.unclamped(wall);
         let peers = self.readings.values().filter(|reading| self.agrees(reading.ahead_ms)).count();
         if self.floor > time + WRITTEN_AHEAD_MAX && peers + usize::from(self.agrees(0)) >= 2 {
             self.floor = time;
         }
     }
 
-    /// Whether a clock so far ahead of this machine's shows the corrected time.
+    /// Returns whether a clock that is `ahead_ms` ahead of the system clock agrees with the corrected time.
     fn agrees(&self, ahead_ms: i64) -> bool {
         is_near(ahead_ms, self.offset_ms)
     }
 
-    /// Whether some peer told its time, and none is in doubt by it.
+    /// Returns whether at least one peer has reported its time, and the time is not disputed.
     pub fn is_confirmed(&self, now: Mono) -> bool {
         !self.readings.is_empty() && !self.is_disputed(now)
     }
 
-    /// Whether nobody can tell which of two clocks is right.
+    /// Returns whether the system clock and the only reporting peer disagree, so that the right time is
+    /// unknown.
     pub fn is_disputed(&self, now: Mono) -> bool {
         matches!(self.verdict(now), Verdict::Disputed(..))
     }
 
-    /// The verdict, where it is another than when this was asked before.
-    pub fn news(&mut self, now: Mono) -> Option<Verdict> {
+    /// Returns the verdict if its kind has changed since the previous call.
+    pub fn poll_verdict_change(&mut self, now: Mono) -> Option<Verdict> {
         let verdict = self.verdict(now);
-        let before = std::mem::replace(&mut self.said, verdict);
+        let before = std::mem::replace(&mut self.last_verdict, verdict);
         (std::mem::discriminant(&verdict) != std::mem::discriminant(&before)).then_some(verdict)
     }
 
-    /// What the peers say of this machine's clock.
+    /// Compares the system clock with the peers' readings.
     pub fn verdict(&self, now: Mono) -> Verdict {
         let tolerated = limit::CLOCK_AHEAD_MAX.as_millis() as i64;
-        let mut heard = self.readings.iter();
-        if let (Some((peer, reading)), None) = (heard.next(), heard.next())
-            && !self.lost
+        let mut readings = self.readings.iter();
+        if let (Some((peer, reading)), None) = (readings.next(), readings.next())
+            && !self.is_behind_floor
             && (self.offset_ms == 0 || !self.agrees(reading.ahead_ms))
         {
             let is_far = reading.ahead_ms.abs() > tolerated && reading.at + DISPUTE_MAX > now;
-            return if is_far { Verdict::Disputed(*peer, -reading.ahead_ms) } else { Verdict::Fine };
+            return if is_far { Verdict::Disputed(*peer, -reading.ahead_ms) } else { Verdict::InSync };
         }
         if self.readings.is_empty() || self.offset_ms.abs() <= tolerated {
-            Verdict::Fine
+            Verdict::InSync
         } else {
-            Verdict::Off(-self.offset_ms)
+            Verdict::Skewed(-self.offset_ms)
         }
     }
 }
 
-/// Whether two clocks agree that are so far ahead of a third.
+/// Returns whether two clocks agree, given their offsets from a third.
 fn is_near(one_ms: i64, other_ms: i64) -> bool {
     one_ms.saturating_sub(other_ms).abs() <= 2 * TOLERANCE_MS
 }
 
-fn difference(of: Wall, from: Wall) -> i64 {
-    let difference = i128::from(of.0) - i128::from(from.0);
+fn difference_ms(time: Wall, from: Wall) -> i64 {
+    let difference = i128::from(time.0) - i128::from(from.0);
     i64::try_from(difference).unwrap_or(if difference < 0 { i64::MIN } else { i64::MAX })
 }
 
@@ -240,12 +248,12 @@ mod tests {
         Now { mono: Mono(ms * 1_000_000), wall: Wall(wall) }
     }
 
-    /// What a clock shows at [`WALL`] once peers said that they are so far ahead.
-    fn told(ahead_s: &[i64]) -> i64 {
+    /// Returns the correction, in seconds, after peers report times that are `ahead_s` ahead of [`WALL`].
+    fn correction_s(ahead_s: &[i64]) -> i64 {
         let mut clock = Clock::new(Wall(0));
         clock.start(WALL);
         for (n, ahead) in (1..).zip(ahead_s) {
-            clock.peer_says(
+            clock.on_peer_time(
                 NodeId([n; 32]),
                 at(0, WALL.0),
                 Wall(WALL.0.saturating_add_signed(ahead * 1_000)),
@@ -255,23 +263,27 @@ mod tests {
     }
 
     #[test]
-    fn one_clock_that_is_wrong_moves_nobodys() {
-        assert_eq!(told(&[3_600]), 0, "one peer's word is no majority");
-        assert_eq!(told(&[3_600, 0]), 0);
-        assert_eq!(told(&[0, -3_600]), 0);
-        assert_eq!(told(&[0, 1, 3_600]), 0);
-        assert_eq!(told(&[0, 0, 3_600, 3_600]), 0, "two of four are no majority of five");
+    fn one_wrong_peer_does_not_move_the_clock() {
+        assert_eq!(correction_s(&[3_600]), 0, "one peer is not a majority");
+        assert_eq!(correction_s(&[3_600, 0]), 0);
+        assert_eq!(correction_s(&[0, -3_600]), 0);
+        assert_eq!(correction_s(&[0, 1, 3_600]), 0);
+        assert_eq!(correction_s(&[0, 0, 3_600, 3_600]), 0, "two of five clocks are not a majority");
     }
 
     #[test]
-    fn a_clock_that_boots_in_1970_takes_one_word_and_of_two_the_earlier() {
+    fn clock_that_boots_in_1970_follows_one_peer_or_the_earlier_of_two() {
         let lost = |ahead_s: &[u64]| {
             let mut clock = Clock::new(Wall(1_000_000_000));
-            clock.begin(Wall(900_000_000));
+            clock.set_joined_at(Wall(900_000_000));
             clock.start(Wall(0));
-            assert_eq!(clock.told(Wall(0)), Wall(1_000_000_000), "its own time would tell nobody anything");
+            assert_eq!(
+                clock.time_for_peers(Wall(0)),
+                Wall(1_000_000_000),
+                "the system time would be useless to peers"
+            );
             for (n, ahead) in (1..).zip(ahead_s) {
-                clock.peer_says(NodeId([n; 32]), at(0, 0), Wall(ahead * 1_000));
+                clock.on_peer_time(NodeId([n; 32]), at(0, 0), Wall(ahead * 1_000));
             }
             clock.read(Wall(0)).0 / 1_000
         };
@@ -281,177 +293,185 @@ mod tests {
     }
 
     #[test]
-    fn a_clock_that_is_set_to_before_what_was_seen_goes_on_from_there() {
+    fn clock_stepped_to_before_the_floor_continues_from_the_floor() {
         let mut clock = Clock::new(Wall(0));
         clock.start(WALL);
-        clock.raise(WALL);
-        clock.advanced(at(0, WALL.0), at(1_000, 5_000));
+        clock.raise_floor(WALL);
+        clock.on_time_advanced(at(0, WALL.0), at(1_000, 5_000));
         assert_eq!(clock.read(Wall(5_000)), WALL);
         assert_eq!(clock.read(Wall(65_000)), WALL + Duration::from_secs(60), "it does not stand still");
-        // It is lost: one peer's word counts.
-        clock.peer_says(NodeId([1; 32]), at(60_000, 65_000), WALL + Duration::from_secs(600));
+        // The system clock is behind the floor, so one peer suffices.
+        clock.on_peer_time(NodeId([1; 32]), at(60_000, 65_000), WALL + Duration::from_secs(600));
         assert_eq!(clock.read(Wall(65_000)), WALL + Duration::from_secs(600));
     }
 
     #[test]
-    fn a_clock_that_is_set_back_a_little_is_believed() {
+    fn small_backward_step_is_accepted() {
         let mut clock = Clock::new(Wall(0));
-        clock.raise(WALL);
-        clock.advanced(at(0, WALL.0 + 10_000), at(1_000, WALL.0 - 30_000));
+        clock.raise_floor(WALL);
+        clock.on_time_advanced(at(0, WALL.0 + 10_000), at(1_000, WALL.0 - 30_000));
         assert_eq!(clock.read(Wall(WALL.0 + 1)), Wall(WALL.0 + 1));
     }
 
     #[test]
-    fn the_oldest_word_makes_room_and_a_node_that_was_evicted_has_none() {
+    fn oldest_reading_is_evicted_and_removed_peers_do_not_count() {
         let mut clock = Clock::new(Wall(0));
-        let says = |clock: &mut Clock, n: u8, ahead_s: u64| {
-            clock.peer_says(NodeId([n; 32]), at(0, WALL.0), Wall(WALL.0 + ahead_s * 1_000));
+        let report = |clock: &mut Clock, n: u8, ahead_s: u64| {
+            clock.on_peer_time(NodeId([n; 32]), at(0, WALL.0), Wall(WALL.0 + ahead_s * 1_000));
         };
-        (1..=16).for_each(|n| says(&mut clock, n, 0));
-        says(&mut clock, 1, 100);
-        (17..=23).for_each(|n| says(&mut clock, n, 100));
-        // Nine are at 0 and eight at 100: the first of all spoke again and is not forgotten.
+        (1..=16).for_each(|n| report(&mut clock, n, 0));
+        report(&mut clock, 1, 100);
+        (17..=23).for_each(|n| report(&mut clock, n, 100));
+        // Nine clocks are at 0 and eight at 100: the first peer reported again, so it was not evicted.
         assert_eq!((clock.readings.len(), clock.read(WALL)), (16, WALL));
-        says(&mut clock, 24, 100);
+        report(&mut clock, 24, 100);
         assert_eq!(clock.read(WALL).0, WALL.0 + 100_000);
-        clock.forget(NodeId([24; 32]));
-        clock.forget(NodeId([23; 32]));
-        says(&mut clock, 22, 100);
+        clock.remove_peer(NodeId([24; 32]));
+        clock.remove_peer(NodeId([23; 32]));
+        report(&mut clock, 22, 100);
         assert_eq!(clock.read(WALL), WALL);
     }
 
     #[test]
     fn a_clock_that_two_others_contradict_is_corrected() {
-        assert_eq!(told(&[3_600, 3_601]), 3_600);
-        assert_eq!(told(&[-3_600, -100]), 0, "two that differ from one another too");
-        assert_eq!(told(&[-3_600, -105, -100]), -105);
-        assert_eq!(told(&[3_600, 3_600, 3_601]), 3_600);
-        assert_eq!(told(&[2, 3]), 0, "within the tolerance");
+        assert_eq!(correction_s(&[3_600, 3_601]), 3_600);
+        assert_eq!(correction_s(&[-3_600, -100]), 0, "the two peers also disagree with each other");
+        assert_eq!(correction_s(&[-3_600, -105, -100]), -105);
+        assert_eq!(correction_s(&[3_600, 3_600, 3_601]), 3_600);
+        assert_eq!(correction_s(&[2, 3]), 0, "within the tolerance");
     }
 
-    /// Machines that link and tell one another their time, each ahead by so many seconds.
+    /// Nodes that exchange their times. Each has a clock and the offset of its system time, in seconds.
     struct Site(Vec<(Clock, i64)>);
 
     impl Site {
-        fn of(ahead_s: &[i64], written_s: i64) -> Self {
+        fn new(ahead_s: &[i64], written_s: i64) -> Self {
             let site = ahead_s.iter().map(|ahead| {
                 let mut clock = Clock::new(Wall(WALL.0.saturating_add_signed(written_s * 1_000)));
-                clock.begin(Wall(WALL.0 - 365 * 24 * 3_600_000));
-                clock.start(Self::shown(*ahead));
+                clock.set_joined_at(Wall(WALL.0 - 365 * 24 * 3_600_000));
+                clock.start(Self::system_time(*ahead));
                 (clock, *ahead)
             });
             Self(site.collect())
         }
 
-        fn shown(ahead_s: i64) -> Wall {
+        fn system_time(ahead_s: i64) -> Wall {
             Wall(WALL.0.saturating_add_signed(ahead_s * 1_000))
         }
 
-        fn talk(&mut self) {
+        fn exchange_times(&mut self) {
             for from in 0..self.0.len() {
                 let (clock, ahead) = &self.0[from];
-                let told = clock.told(Self::shown(*ahead));
+                let reported = clock.time_for_peers(Self::system_time(*ahead));
                 for (_, (clock, ahead)) in self.0.iter_mut().enumerate().filter(|(to, _)| *to != from) {
-                    let now = Now { mono: Mono(0), wall: Self::shown(*ahead) };
-                    clock.peer_says(NodeId([from as u8; 32]), now, told);
+                    let now = Now { mono: Mono(0), wall: Self::system_time(*ahead) };
+                    clock.on_peer_time(NodeId([from as u8; 32]), now, reported);
                 }
             }
         }
 
-        /// One machine's clock is set right.
-        fn mend(&mut self, i: usize) {
+        /// Sets the system clock of node `i` to the true time.
+        fn fix_clock(&mut self, i: usize) {
             let (clock, ahead) = &mut self.0[i];
-            let at = |ahead| Now { mono: Mono(0), wall: Self::shown(ahead) };
-            clock.advanced(at(*ahead), at(0));
+            let at = |ahead| Now { mono: Mono(0), wall: Self::system_time(ahead) };
+            clock.on_time_advanced(at(*ahead), at(0));
             *ahead = 0;
         }
 
-        /// How far each is off, in seconds.
-        fn off(&self) -> Vec<i64> {
+        /// Returns the error of each node's corrected time, in seconds.
+        fn errors_s(&self) -> Vec<i64> {
             let off = |(clock, ahead): &(Clock, i64)| {
-                (clock.read(Self::shown(*ahead)).0 as i64 - WALL.0 as i64) / 1_000
+                (clock.read(Self::system_time(*ahead)).0 as i64 - WALL.0 as i64) / 1_000
             };
             self.0.iter().map(off).collect()
         }
     }
 
     #[test]
-    fn clocks_that_were_all_wrong_are_all_right_once_they_were_set() {
+    fn clocks_that_were_all_wrong_recover_once_they_are_set() {
         for nodes in [2, 3, 5] {
-            // Without a clock of their own they boot hours behind, and the time comes late.
-            let mut site = Site::of(&vec![-8 * 3_600; nodes], -9 * 3_600);
-            site.talk();
-            assert_eq!(site.off(), vec![-8 * 3_600; nodes]);
+            // Machines without a hardware clock boot hours behind, and synchronize late.
+            let mut site = Site::new(&vec![-8 * 3_600; nodes], -9 * 3_600);
+            site.exchange_times();
+            assert_eq!(site.errors_s(), vec![-8 * 3_600; nodes]);
             for i in 0..nodes {
-                site.mend(i);
-                site.talk();
+                site.fix_clock(i);
+                site.exchange_times();
             }
-            site.talk();
-            assert_eq!(site.off(), vec![0; nodes], "{nodes} nodes");
+            site.exchange_times();
+            assert_eq!(site.errors_s(), vec![0; nodes], "{nodes} nodes");
         }
     }
 
     #[test]
-    fn nodes_that_all_wrote_in_the_future_come_back_from_it_together() {
+    fn nodes_that_all_persisted_a_future_time_recover_together() {
         for nodes in [2, 3, 5] {
-            let mut site = Site::of(&vec![0; nodes], 365 * 24 * 3_600);
-            assert_eq!(site.off(), vec![365 * 24 * 3_600; nodes], "nobody can tell yet");
-            site.talk();
-            site.talk();
-            assert_eq!(site.off(), vec![0; nodes], "{nodes} nodes");
+            let mut site = Site::new(&vec![0; nodes], 365 * 24 * 3_600);
+            assert_eq!(site.errors_s(), vec![365 * 24 * 3_600; nodes], "the error is not detectable yet");
+            site.exchange_times();
+            site.exchange_times();
+            assert_eq!(site.errors_s(), vec![0; nodes], "{nodes} nodes");
         }
     }
 
     #[test]
-    fn a_verdict_is_news_once() {
+    fn verdict_change_is_reported_once() {
         let mut clock = Clock::new(Wall(0));
-        assert_eq!(clock.news(Mono(0)), None);
-        clock.peer_says(NodeId([1; 32]), at(0, WALL.0), WALL);
+        assert_eq!(clock.poll_verdict_change(Mono(0)), None);
+        clock.on_peer_time(NodeId([1; 32]), at(0, WALL.0), WALL);
         // This machine's clock is set wrong while it runs.
-        clock.advanced(at(0, WALL.0), at(0, WALL.0 + 3_600_000));
-        assert_eq!((clock.news(Mono(0)), clock.news(Mono(0))), (Some(Verdict::Off(3_600_000)), None));
-        assert_eq!(clock.read(Wall(WALL.0 + 3_600_000)), WALL, "it goes on by what it and its peer had");
-        clock.advanced(at(0, WALL.0 + 3_600_000), at(0, WALL.0));
-        assert_eq!((clock.news(Mono(0)), clock.read(WALL)), (Some(Verdict::Fine), WALL));
+        clock.on_time_advanced(at(0, WALL.0), at(0, WALL.0 + 3_600_000));
+        assert_eq!(
+            (clock.poll_verdict_change(Mono(0)), clock.poll_verdict_change(Mono(0))),
+            (Some(Verdict::Skewed(3_600_000)), None)
+        );
+        assert_eq!(
+            clock.read(Wall(WALL.0 + 3_600_000)),
+            WALL,
+            "the clock keeps the time that it and its peer agreed on"
+        );
+        clock.on_time_advanced(at(0, WALL.0 + 3_600_000), at(0, WALL.0));
+        assert_eq!((clock.poll_verdict_change(Mono(0)), clock.read(WALL)), (Some(Verdict::InSync), WALL));
     }
 
     const HOUR: Duration = Duration::from_secs(3_600);
 
-    /// A node that wrote something down an hour ahead, and starts again with the right time.
-    fn back_from_the_future() -> Clock {
+    /// Returns the clock of a node that persisted a time one hour ahead, and restarted with the correct
+    /// system time.
+    fn clock_with_future_floor() -> Clock {
         let mut clock = Clock::new(WALL + HOUR);
         clock.start(WALL);
-        assert_eq!(clock.read(WALL), WALL + HOUR, "nobody can tell yet which of the two is wrong");
+        assert_eq!(clock.read(WALL), WALL + HOUR, "it is not yet known which of the two times is wrong");
         clock
     }
 
     #[test]
-    fn what_was_written_under_a_wrong_clock_yields_to_this_clock_and_one_peer() {
-        let mut clock = back_from_the_future();
-        clock.peer_says(NodeId([1; 32]), at(0, WALL.0), WALL);
-        assert_eq!((clock.read(WALL), clock.verdict(Mono(0))), (WALL, Verdict::Fine));
+    fn wrong_floor_is_outvoted_by_the_system_clock_and_one_peer() {
+        let mut clock = clock_with_future_floor();
+        clock.on_peer_time(NodeId([1; 32]), at(0, WALL.0), WALL);
+        assert_eq!((clock.read(WALL), clock.verdict(Mono(0))), (WALL, Verdict::InSync));
     }
 
     #[test]
-    fn what_was_written_under_a_wrong_clock_yields_to_two_peers_where_this_clock_is_wrong_too() {
-        let mut clock = back_from_the_future();
+    fn wrong_floor_is_outvoted_by_two_peers_if_the_system_clock_is_wrong_too() {
+        let mut clock = clock_with_future_floor();
         let day = Duration::from_secs(24 * 3_600);
         let wall = Wall(WALL.0 - day.as_millis() as u64);
-        clock.peer_says(NodeId([1; 32]), at(0, wall.0), WALL);
-        assert_eq!(clock.read(wall), WALL + HOUR, "one peer alone does not take it back");
-        clock.peer_says(NodeId([2; 32]), at(0, wall.0), WALL);
+        clock.on_peer_time(NodeId([1; 32]), at(0, wall.0), WALL);
+        assert_eq!(clock.read(wall), WALL + HOUR, "one peer alone does not lower the floor");
+        clock.on_peer_time(NodeId([2; 32]), at(0, wall.0), WALL);
         assert_eq!(clock.read(wall), WALL);
     }
 
     #[test]
-    fn two_clocks_that_differ_dispute_until_a_third_is_heard_or_one_is_silent() {
+    fn dispute_lasts_until_a_third_clock_reports_or_the_peer_is_silent() {
         let mut clock = Clock::new(Wall(0));
-        clock.peer_says(NodeId([1; 32]), at(0, WALL.0), Wall(WALL.0 - 3_600_000));
+        clock.on_peer_time(NodeId([1; 32]), at(0, WALL.0), Wall(WALL.0 - 3_600_000));
         assert_eq!(clock.verdict(Mono(0)), Verdict::Disputed(NodeId([1; 32]), 3_600_000));
         assert!(!clock.is_confirmed(Mono(0)));
-        assert_eq!(clock.verdict(Mono(0) + DISPUTE_MAX), Verdict::Fine, "it may be gone");
-        clock.peer_says(NodeId([2; 32]), at(0, WALL.0), Wall(WALL.0 - 3_600_000));
-        assert_eq!(clock.verdict(Mono(0)), Verdict::Off(3_600_000));
+        assert_eq!(clock.verdict(Mono(0) + DISPUTE_MAX), Verdict::InSync, "the peer may be gone");
+        clock.on_peer_time(NodeId([2; 32]), at(0, WALL.0), Wall(WALL.0 - 3_600_000));
+        assert_eq!(clock.verdict(Mono(0)), Verdict::Skewed(3_600_000));
         assert_eq!(clock.read(WALL).0, WALL.0 - 3_600_000);
     }
 }

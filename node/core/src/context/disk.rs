@@ -1,48 +1,48 @@
-//! Whether this node can write. One that cannot goes on with what it runs, and promises nothing
-//! new: no promise holds before it is durable.
+//! Tracks whether this node's disk is writable. A node that cannot write keeps its running work but makes no
+//! new commitments, because a commitment holds only once it is durable.
 
 use orbweave_model::Mono;
 use std::time::Duration;
 
-/// What a node without a disk says to an offer and to people. The first release reads it too, and
-/// asks other nodes for a while.
-const REFUSAL: &str = "this node's disk takes no writes";
+/// The reason given to placers and users while the disk is not writable. Placers of the first release also
+/// understand this refusal, and try other nodes for a while.
+const REFUSAL: &str = "this node's disk is not writable";
 
-/// What the driver said last of the disk.
+/// The state of the disk, as last reported by the driver.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Disk {
-    refuses_since: Option<Mono>,
+    unwritable_since: Option<Mono>,
 }
 
-/// What became of the disk.
+/// A change in the disk's writability.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Change {
     Failed,
-    /// It takes writes again, after so long.
-    Back(Duration),
+    /// The disk is writable again, after an outage of this duration.
+    Recovered(Duration),
 }
 
 impl Disk {
-    /// Whether it takes writes, as far as is known.
-    pub fn writes(&self) -> bool {
-        self.refuses_since.is_none()
+    /// Returns whether the disk is writable, as last reported.
+    pub fn is_writable(&self) -> bool {
+        self.unwritable_since.is_none()
     }
 
-    /// Why nothing new can be promised, if so.
-    pub fn refusal(&self) -> Result<(), String> {
-        if self.writes() { Ok(()) } else { Err(REFUSAL.to_owned()) }
+    /// Returns an error with the reason if the disk is not writable.
+    pub fn check_writable(&self) -> Result<(), String> {
+        if self.is_writable() { Ok(()) } else { Err(REFUSAL.to_owned()) }
     }
 
-    /// Whether it takes writes from now on. None where that is no news.
-    pub fn turn(&mut self, writes: bool, now: Mono) -> Option<Change> {
-        match (self.refuses_since, writes) {
+    /// Records whether the disk is writable. Returns `None` if the state is unchanged.
+    pub fn set_writable(&mut self, is_writable: bool, now: Mono) -> Option<Change> {
+        match (self.unwritable_since, is_writable) {
             (None, false) => {
-                self.refuses_since = Some(now);
+                self.unwritable_since = Some(now);
                 Some(Change::Failed)
             }
             (Some(since), true) => {
-                self.refuses_since = None;
-                Some(Change::Back(now.since(since)))
+                self.unwritable_since = None;
+                Some(Change::Recovered(now.since(since)))
             }
             _ => None,
         }
@@ -54,14 +54,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_disk_that_fails_and_comes_back_is_news_once_each() {
+    fn disk_failure_and_recovery_are_each_reported_once() {
         let (mut disk, at) = (Disk::default(), |s| Mono(0) + Duration::from_secs(s));
-        assert!(disk.writes() && disk.refusal().is_ok());
-        assert_eq!(disk.turn(true, at(1)), None);
-        assert_eq!(disk.turn(false, at(2)), Some(Change::Failed));
-        assert_eq!(disk.turn(false, at(5)), None);
-        assert!(!disk.writes() && disk.refusal().is_err());
-        assert_eq!(disk.turn(true, at(9)), Some(Change::Back(Duration::from_secs(7))));
-        assert!(disk.writes());
+        assert!(disk.is_writable() && disk.check_writable().is_ok());
+        assert_eq!(disk.set_writable(true, at(1)), None);
+        assert_eq!(disk.set_writable(false, at(2)), Some(Change::Failed));
+        assert_eq!(disk.set_writable(false, at(5)), None);
+        assert!(!disk.is_writable() && disk.check_writable().is_err());
+        assert_eq!(disk.set_writable(true, at(9)), Some(Change::Recovered(Duration::from_secs(7))));
+        assert!(disk.is_writable());
     }
 }

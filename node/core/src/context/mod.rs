@@ -1,7 +1,7 @@
-//! What every part of a node needs, and nothing else: who the node is, its key, what time it is, its
-//! random generator, and the [outbox](outbox) for all that is to be sent and written.
+//! State shared by all subsystems of a node: its identity and key, the time, the random number generator, and
+//! the [outbox](outbox) for messages and writes.
 //!
-//! A part gets it as `&mut Context`. It needs no part itself.
+//! Each subsystem receives it as `&mut Context`. It does not depend on any subsystem.
 
 pub(crate) mod clock;
 pub(crate) mod disk;
@@ -20,28 +20,28 @@ use rand_chacha::ChaCha8Rng;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A node that starts is reminded by the first peers that it meets of what its store forgot: before
-/// this it answers for nothing that it keeps. One that reaches nobody by then answers from what its
-/// store still has.
-pub(crate) const REMINDED_WITHIN: Duration = Duration::from_secs(3);
+/// Time after startup in which the first peers can report an incarnation that is missing from this node's
+/// store. Until then, the node does not respond from its stored state. If it reaches no peer in that time, it
+/// relies on its store.
+pub(crate) const STATE_LOSS_DETECTION_TIME: Duration = Duration::from_secs(3);
 
-/// A node that starts waits so long for the time of a peer before it takes anything for expired.
-const CONFIRMED_WITHIN: Duration = Duration::from_secs(30);
+/// Time after startup for which a node waits for a peer to confirm its clock before it expires any records.
+const CLOCK_CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(crate) struct Context {
     pub me: NodeId,
     pub mesh: MeshId,
-    /// Checks signatures, and may remember its results.
+    /// Verifies signatures, and may cache the results.
     pub check: Arc<dyn Opener + Send + Sync>,
     pub rng: ChaCha8Rng,
     pub now: Now,
     pub clock: Clock,
     pub hlc: HlcClock,
     pub disk: Disk,
-    /// When this life of the node began.
-    pub began: Mono,
-    /// Whether the node's own entry is to be written anew.
-    pub own_changed: bool,
+    /// When this process started.
+    pub started_at: Mono,
+    /// Whether the node's own persistent entry must be rewritten.
+    pub own_entry_dirty: bool,
     key: SecretKey,
     outbox: Outbox,
 }
@@ -63,44 +63,44 @@ impl Context {
             clock,
             hlc,
             disk,
-            began: now.mono,
-            own_changed: true,
+            started_at: now.mono,
+            own_entry_dirty: true,
             key,
             outbox,
         }
     }
 
-    /// The corrected wall clock.
+    /// Returns the corrected wall-clock time.
     pub fn wall(&self) -> Wall {
         self.clock.read(self.now.wall)
     }
 
-    /// What is dated later than this is from a clock that is wrong.
-    pub fn horizon(&self) -> Wall {
+    /// Returns the latest plausible timestamp. A later one comes from a wrong clock.
+    pub fn max_plausible_time(&self) -> Wall {
         self.wall() + limit::CLOCK_AHEAD_MAX
     }
 
-    /// What others dated later than this was dated by a wrong clock, even if this node's is as far behind as it can
-    /// be.
-    pub fn stray(&self) -> Wall {
-        self.horizon() + WRITTEN_AHEAD_MAX + limit::CLOCK_AHEAD_MAX
+    /// Returns the time beyond which a peer's timestamp is certainly wrong, even if this node's clock is as
+    /// far behind as possible.
+    pub fn max_possible_time(&self) -> Wall {
+        self.max_plausible_time() + WRITTEN_AHEAD_MAX + limit::CLOCK_AHEAD_MAX
     }
 
-    /// Whether records may be dropped for their age: not while the time is in doubt.
+    /// Returns whether records may be expired, which is not the case while the time is uncertain.
     pub fn may_expire(&self) -> bool {
-        let is_alone =
-            !self.clock.is_disputed(self.now.mono) && self.now.mono >= self.began + CONFIRMED_WITHIN;
+        let is_alone = !self.clock.is_disputed(self.now.mono)
+            && self.now.mono >= self.started_at + CLOCK_CONFIRMATION_TIMEOUT;
         is_alone || self.clock.is_confirmed(self.now.mono)
     }
 
-    /// A duration between `from` and `to`, drawn evenly.
+    /// Returns a uniformly random duration between `from` and `to`.
     pub fn jitter(&mut self, from: Duration, to: Duration) -> Duration {
         let (from, to) = (from.as_millis() as u64, to.as_millis() as u64);
         Duration::from_millis(self.rng.random_range(from..=to.max(from)))
     }
 
-    /// Signs a statement that travels inside records. It is a CBOR array and a record's payload is a map, so
-    /// neither passes for the other.
+    /// Signs a statement that is embedded in records. A statement is a CBOR array and a record's payload is a
+    /// map, so neither can be mistaken for the other.
     pub fn sign_statement(&self, statement: &[u8]) -> Signature {
         self.key.sign(Domain::Record, &[self.mesh.as_bytes(), statement].concat())
     }
@@ -109,7 +109,7 @@ impl Context {
         self.check.check(&node.into(), Domain::Record, &[self.mesh.as_bytes(), statement].concat(), signature)
     }
 
-    /// The envelope of a record that this node signs now.
+    /// Signs a record with this node's key and the current time, and returns its envelope.
     pub fn sign(&mut self, kind: RecordKind, key: &str, body: Vec<u8>) -> Vec<u8> {
         let hlc = self.hlc.tick(self.wall());
         Record::sign(&self.key, self.mesh, kind, key, hlc, body)

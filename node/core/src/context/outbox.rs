@@ -1,5 +1,5 @@
-//! What a node has to send and to write. A message that others rely on is sent after the writes
-//! that it speaks of are durable.
+//! Queues a node's outgoing messages and writes. A message that other nodes rely on is sent only after the
+//! writes that it reports are durable.
 
 use super::Context;
 use crate::event::Event;
@@ -11,137 +11,152 @@ use orbweave_model::{Hash, NodeId, SlotRange, WorkloadName, wire};
 use orbweave_state::record::{RecordId, RecordKind};
 use std::collections::{BTreeMap, VecDeque};
 
-/// What happens once a record is durable.
+/// An action to run once a record is durable.
 #[derive(Debug, Clone)]
 pub(crate) enum AfterCommit {
-    /// Tell the person who handed it in.
+    /// Reply to the command that submitted the record.
     Reply(CommandId),
-    /// Tell the placer that its offer is accepted.
-    Answer {
+    /// Notify the placer that its offer is accepted.
+    AcceptOffer {
         /// The placer.
         to: NodeId,
-        /// Its offer.
+        /// The ID of the offer.
         offer: u64,
-        /// Of which workload.
+        /// The workload of the offered slot.
         workload: WorkloadName,
-        /// Which slot of it.
+        /// The offered slot.
         slot: u32,
     },
-    /// Go on with slots that are now claimed.
+    /// Allow the newly claimed slots to start.
     Claimed {
         /// The workload.
         workload: WorkloadName,
         /// The slots.
         slots: SlotRange,
     },
-    /// Tell a holder of exclusive work that its slot is lent.
-    Lent {
+    /// Notify a holder of exclusive work that its lease is granted.
+    LeaseGranted {
         /// The holder.
         to: NodeId,
-        /// What it asked.
+        /// The holder's request.
         request: LeaseRequest,
     },
-    /// Lend what this node took over from the voters before.
-    Followed {
-        /// Of which workload.
+    /// Start granting the leases that this node took over from the previous voters.
+    LeasesInherited {
+        /// The exclusive workload.
         workload: WorkloadName,
-        /// To whom it was lent.
+        /// The grants of the previous voters.
         votes: Vec<Vote>,
     },
 }
 
-/// A record that is to be signed and published.
+/// A record waiting to be signed and published.
 #[derive(Debug)]
 pub(crate) struct Draft {
     pub kind: RecordKind,
     pub key: String,
     pub body: Vec<u8>,
-    pub after: Vec<AfterCommit>,
-    /// Whether others may hold something else, so that it is news though this node published it before.
-    pub contradicts: bool,
+    pub after_commit: Vec<AfterCommit>,
+    /// Whether the record corrects a wrong version that peers may hold, and so must be published even if it
+    /// is unchanged.
+    pub is_correction: bool,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Outbox {
     drafts: VecDeque<Draft>,
     outputs: VecDeque<Output>,
-    /// Of this node to itself.
-    own: VecDeque<Letter>,
-    /// Writes of the next batch, and letters that wait for it.
+    /// Messages from this node to itself.
+    loopback: VecDeque<Letter>,
+    /// The writes of the next batch. `waiting` holds the messages to send once that batch is durable.
     writes: Vec<Write>,
     waiting: Vec<(NodeId, Letter)>,
-    /// Letters that wait for batches which are handed over.
+    /// Messages waiting for batches that were passed to the driver but are not yet durable.
     uncommitted: BTreeMap<BatchId, Vec<(NodeId, Letter)>>,
-    batches: u64,
+    batch_count: u64,
 }
 
 impl Context {
-    /// Something for the driver to do.
+    /// Queues an output for the driver.
     pub fn emit(&mut self, output: Output) {
         self.outbox.outputs.push_back(output);
     }
 
-    /// The next output, in the order in which they were emitted.
+    /// Returns the next output, in the order of emission.
     pub fn poll_output(&mut self) -> Option<Output> {
         self.outbox.outputs.pop_front()
     }
 
-    /// Answers a command.
+    /// Replies to a command.
     pub fn reply(&mut self, id: CommandId, result: Result<(), String>) {
         self.emit(Output::Reply { id, result });
     }
 
-    /// Tells people and tests.
+    /// Emits an event for users and tests.
     pub fn notify(&mut self, event: Event) {
         self.emit(Output::Notify(Box::new(event)));
     }
 
-    /// Members may fetch a blob of a job here from now on, or not any more.
+    /// Allows or forbids members to fetch a job's blob from this node.
     pub fn share(&mut self, hash: Hash, with_members: bool) {
         self.emit(Output::Share { hash, with_members });
     }
 
-    /// Sends a letter, to this node itself too.
-    pub fn send(&mut self, to: NodeId, letter: impl Into<Letter>) {
-        let letter = letter.into();
+    /// Sends a message to a node, which may be this node itself.
+    pub fn send(&mut self, to: NodeId, message: impl Into<Letter>) {
+        let message = message.into();
         if to == self.me {
-            self.outbox.own.push_back(letter);
+            self.outbox.loopback.push_back(message);
         } else {
-            self.emit(Output::Letter { to, bytes: letter.encode() });
+            self.emit(Output::Letter { to, bytes: message.encode() });
         }
     }
 
-    /// Sends a letter once the writes of the next batch are durable.
-    pub fn send_after_commit(&mut self, to: NodeId, letter: impl Into<Letter>) {
-        let waiting = (to, letter.into());
-        // A peer that asks again and again while the disk takes no writes is answered once.
-        if self.disk.writes() || !self.outbox.uncommitted.values().flatten().any(|other| *other == waiting) {
+    /// Sends a message once the writes of the next batch are durable.
+    pub fn send_after_commit(&mut self, to: NodeId, message: impl Into<Letter>) {
+        let waiting = (to, message.into());
+        // While the disk is not writable, queue only one response to a peer that keeps retrying.
+        if self.disk.is_writable()
+            || !self.outbox.uncommitted.values().flatten().any(|other| *other == waiting)
+        {
             self.outbox.waiting.push(waiting);
         }
     }
 
-    /// The next letter of this node to itself.
-    pub fn next_own_letter(&mut self) -> Option<Letter> {
-        self.outbox.own.pop_front()
+    /// Returns the next message that this node sent to itself.
+    pub fn next_loopback_message(&mut self) -> Option<Letter> {
+        self.outbox.loopback.pop_front()
     }
 
-    /// Publishes a record, once it is durable.
+    /// Queues a record to be published once it is durable.
     pub fn publish(&mut self, kind: RecordKind, key: &str, body: Vec<u8>, after: Vec<AfterCommit>) {
-        self.outbox.drafts.push_back(Draft { kind, key: key.to_owned(), body, after, contradicts: false });
+        self.outbox.drafts.push_back(Draft {
+            kind,
+            key: key.to_owned(),
+            body,
+            after_commit: after,
+            is_correction: false,
+        });
     }
 
-    /// The same where others hold what another life of this node published, or a clone.
-    pub fn contradict(&mut self, kind: RecordKind, key: &str, body: Vec<u8>) {
+    /// Queues a record that overrides one published by another incarnation or a clone of this node.
+    pub fn publish_correction(&mut self, kind: RecordKind, key: &str, body: Vec<u8>) {
         let after = Vec::new();
-        self.outbox.drafts.push_back(Draft { kind, key: key.to_owned(), body, after, contradicts: true });
+        self.outbox.drafts.push_back(Draft {
+            kind,
+            key: key.to_owned(),
+            body,
+            after_commit: after,
+            is_correction: true,
+        });
     }
 
-    /// The next record to publish.
+    /// Returns the next record to publish.
     pub fn next_draft(&mut self) -> Option<Draft> {
         self.outbox.drafts.pop_front()
     }
 
-    /// Writes with the next batch.
+    /// Adds a write to the next batch.
     pub fn write(&mut self, write: Write) {
         self.outbox.writes.push(write);
     }
@@ -151,20 +166,20 @@ impl Context {
         self.write(Write::DropRecord { key: wire::encode(id) });
     }
 
-    /// Whether the next batch has anything to write.
+    /// Returns whether the next batch contains any writes.
     pub fn has_writes(&self) -> bool {
         !self.outbox.writes.is_empty()
     }
 
-    /// The next batch.
+    /// Returns the ID of the next batch.
     pub fn next_batch(&self) -> BatchId {
-        BatchId(self.outbox.batches + 1)
+        BatchId(self.outbox.batch_count + 1)
     }
 
-    /// Hands the next batch over to the driver.
+    /// Passes the next batch to the driver to persist, and returns its ID.
     pub fn commit(&mut self) -> BatchId {
-        self.outbox.batches += 1;
-        let batch = BatchId(self.outbox.batches);
+        self.outbox.batch_count += 1;
+        let batch = BatchId(self.outbox.batch_count);
         let waiting = std::mem::take(&mut self.outbox.waiting);
         if !waiting.is_empty() {
             self.outbox.uncommitted.insert(batch, waiting);
@@ -174,8 +189,8 @@ impl Context {
         batch
     }
 
-    /// The letters that waited for a batch which is durable now.
-    pub fn committed(&mut self, batch: BatchId) -> Option<Vec<(NodeId, Letter)>> {
+    /// Removes and returns the messages that were waiting for `batch` to become durable.
+    pub fn take_committed_messages(&mut self, batch: BatchId) -> Option<Vec<(NodeId, Letter)>> {
         self.outbox.uncommitted.remove(&batch)
     }
 }

@@ -1,5 +1,5 @@
-//! Messages that were added after [`Letter`](crate::letter::Letter) was released. They travel the same way, under
-//! variant numbers that released nodes ignore.
+//! Messages added after [`Letter`](crate::letter::Letter) was released. They use the same transport, with
+//! variant numbers that older nodes ignore.
 
 use crate::exclusive::Change;
 use crate::register::{Ballot, RegisterEntry};
@@ -10,7 +10,8 @@ use orbweave_model::{WorkloadName, limit};
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub(crate) enum Extension {
-    /// Part of a copy of a workload's stores, in the session that the receiver of the data chose.
+    /// A message of the protocol that copies a workload's stores, with the session ID chosen by the receiver
+    /// of the data.
     #[n(16)]
     Copy(#[n(0)] WorkloadName, #[n(1)] u64, #[n(2)] CopyMessage),
     /// A record that should not wait for gossip.
@@ -21,7 +22,7 @@ pub(crate) enum Extension {
     Ping,
     #[n(19)]
     Pong,
-    /// From one voter of this set to another: the sum of its registers' ballots.
+    /// The sum of the sender's register ballots, sent to another voter of the given set.
     #[n(20)]
     Digest(#[n(0)] WorkloadName, #[n(1)] Change, #[n(2)] u64),
 }
@@ -34,7 +35,7 @@ pub(crate) enum CopyMessage {
         /// The voter set to copy from.
         #[n(0)]
         base: Change,
-        /// From the previous page.
+        /// The nonce of the previous page.
         #[n(1)]
         nonce: u64,
         #[n(2)]
@@ -45,10 +46,10 @@ pub(crate) enum CopyMessage {
     /// Requests registers by store and key.
     #[n(2)]
     Fetch(#[n(0)] Vec<(String, String)>),
-    /// As many of them as fit.
+    /// The response to `Fetch`: as many of the requested registers as fit into one message.
     #[n(3)]
     Entries(#[n(0)] Vec<RegisterEntry>),
-    /// The source does not know the session.
+    /// The session is unknown to the source, so the receiver must start again.
     #[n(4)]
     Restart,
     /// The receiver has finished, so the source can end the session.
@@ -56,40 +57,42 @@ pub(crate) enum CopyMessage {
     Close,
 }
 
-/// Keys of a source: all of them in order, then those written since the session started.
+/// One page of a source's key listing. The source lists all keys in order, then the keys written since the
+/// session started.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Encode, Decode)]
 #[cbor(map)]
 pub(crate) struct Page {
     #[n(0)]
     pub number: u64,
-    /// Tells this session from an earlier one with the same id.
+    /// Distinguishes this session from an earlier one with the same ID.
     #[n(1)]
     pub nonce: u64,
-    /// Store, key, ballot, and the size of the register.
+    /// The store, key, ballot and size of each register.
     #[n(2)]
     pub keys: Vec<(String, String, Ballot, u64)>,
     /// Registers in full, to save a round trip while writes are paused.
     #[n(3)]
     pub entries: Vec<RegisterEntry>,
-    /// Present if the source had nothing more to list.
+    /// The source's voter state, present only if it had no more keys to list.
     #[n(4)]
-    pub end: Option<Standing>,
-    /// The highest ballot that it promised.
+    pub end: Option<SourceState>,
+    /// The highest ballot that the source has promised.
     #[n(5)]
-    pub highest: Ballot,
-    /// The size of all its stores and containers.
+    pub highest_ballot: Ballot,
+    /// The total size of the source's stores and containers.
     #[n(6)]
     pub total_bytes: u64,
 }
 
-/// A source's durable place among the voters.
+/// The persisted voter set membership of a copy's source.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Encode, Decode)]
 #[cbor(map)]
-pub(crate) struct Standing {
-    /// The voter set that it joined last.
+pub(crate) struct SourceState {
+    /// The voter set that the source joined last.
     #[n(0)]
     pub term: Change,
-    /// The successor for which it sealed last. It accepts no more writes in earlier sets.
+    /// The latest successor set for which the source sealed its copy. It accepts no more writes in earlier
+    /// sets.
     #[n(1)]
     pub sealed_for: Option<Change>,
 }
@@ -107,7 +110,7 @@ mod tests {
     use crate::register::Content;
 
     #[test]
-    fn messages_are_pinned_and_released_nodes_ignore_them() {
+    fn message_encodings_are_stable_and_older_nodes_ignore_them() {
         let (workload, key) =
             ("shop".parse::<WorkloadName>().unwrap(), ("default@5".to_owned(), "a".to_owned()));
         let content = Content { value: Some(vec![7].into()), ..Content::default() };
@@ -118,8 +121,8 @@ mod tests {
             nonce: 2,
             keys: vec![(key.0.clone(), key.1.clone(), ballot, 66)],
             entries: vec![entry.clone()],
-            end: Some(Standing { term: Change::default(), sealed_for: Some(Change::default()) }),
-            highest: Ballot(5, 6),
+            end: Some(SourceState { term: Change::default(), sealed_for: Some(Change::default()) }),
+            highest_ballot: Ballot(5, 6),
             total_bytes: 66,
         };
         let copy = |message| Extension::Copy(workload.clone(), 9, message);

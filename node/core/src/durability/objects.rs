@@ -1,4 +1,4 @@
-//! Decisions about the bytes of objects: where an upload goes, and which objects a new voter needs.
+//! Types for replicating object contents: where an upload goes, and which objects a new voter needs.
 
 use crate::common::Quorum;
 use crate::object::Version;
@@ -7,30 +7,30 @@ use orbweave_model::{NodeId, Wall, WorkloadName};
 /// The nodes that receive an upload, and the condition under which it is durable.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UploadQuorum {
-    /// A majority of these must store it.
+    /// The current voters. A majority of them must store the upload.
     pub voters: Vec<NodeId>,
-    /// Future voters. They receive it too, so that they need not copy it during the switch.
+    /// Future voters. They receive the upload too, so that they need not copy it during the switch.
     pub learners: Vec<NodeId>,
 }
 
 impl UploadQuorum {
-    /// All nodes to send it to.
+    /// Returns all nodes that should receive the upload.
     pub fn targets(&self) -> impl Iterator<Item = NodeId> {
         self.voters.iter().chain(&self.learners).copied()
     }
 
-    /// Whether these nodes are enough.
+    /// Returns whether `nodes` include a majority of the voters.
     pub fn is_met_by(&self, nodes: &[NodeId]) -> bool {
-        Quorum(&self.voters).is_most(|voter| nodes.contains(voter))
+        Quorum(&self.voters).has_majority(|voter| nodes.contains(voter))
     }
 }
 
 /// An object that must be on this node's disk before the node may vote.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ObjectFetch {
-    /// Identifies the result.
+    /// The ID under which the result is reported.
     pub id: u64,
-    /// The owner of the container.
+    /// The workload that owns the container.
     pub workload: WorkloadName,
     /// The container's name in the manifest.
     pub container: String,
@@ -38,9 +38,9 @@ pub struct ObjectFetch {
     pub since: Wall,
     /// The object's name.
     pub name: String,
-    /// The upload, its size and its hash.
+    /// The object's upload ID, size and hash.
     pub version: Version,
-    /// The other nodes that should have it.
+    /// The other nodes that should have the object.
     pub sources: Vec<NodeId>,
 }
 
@@ -49,9 +49,9 @@ pub struct ObjectFetch {
 pub enum FetchOutcome {
     /// The bytes are durable on this node. They may have been there before.
     Stored,
-    /// They are not. The core retries.
+    /// The bytes were not stored. The core retries.
     Failed {
-        /// The nodes that responded that they do not have them.
+        /// The nodes that responded that they do not have the object.
         absent_on: Vec<NodeId>,
     },
 }

@@ -8,33 +8,33 @@ use orbweave_model::{Namespace, NodeId, WorkloadName};
 pub struct GroupReport {
     /// The workload.
     pub workload: WorkloadName,
-    /// Its namespace.
+    /// The workload's namespace.
     pub namespace: Namespace,
-    /// What the voters hold.
+    /// The kind of data that the voters hold.
     pub kind: GroupKind,
-    /// The workload is deleted, and its data is kept.
+    /// Whether the workload is deleted while its data is kept.
     pub is_deleted: bool,
-    /// Identifies the current voter set. A [`VoterOrder`](super::VoterOrder) names it.
+    /// The ID of the current voter set, to which a [`VoterOrder`](super::VoterOrder) refers.
     pub set: Change,
     /// The current voters.
     pub voters: Vec<VoterReport>,
-    /// Voters that are alive and have all data.
+    /// Number of voters that are alive and have all data.
     pub copies: usize,
-    /// The number of copies to aim for.
+    /// The target number of copies.
     pub wanted: usize,
-    /// A summary of the above.
+    /// The overall health of the group.
     pub health: Health,
     /// The change of voters in progress. It lasts until every live new voter has all data.
     pub change: Option<ChangeReport>,
-    /// Why a missing copy is not being restored, or a drained voter not replaced.
+    /// The reason why a missing copy is not being restored, or a drained voter is not being replaced.
     pub obstacle: Option<Obstacle>,
-    /// Exact on a voter. Elsewhere, as the voters last published it.
+    /// The size of each store. Exact on a voter; on other nodes, as the voters last published it.
     pub stores: Vec<StoreUsage>,
-    /// Objects that the index lists and that no voter had when they were last copied.
+    /// Number of objects that the index lists but that no voter had when they were last copied.
     pub lost_objects: u64,
 }
 
-/// What voters hold.
+/// The kind of data that a group of voters holds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum GroupKind {
     /// Key-value stores and containers.
@@ -46,7 +46,7 @@ pub enum GroupKind {
 /// The health of a group, from best to worst.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Health {
-    /// It has all copies.
+    /// All copies are available.
     Healthy,
     /// All voters are ready, but there are fewer than three.
     Unreplicated,
@@ -56,33 +56,33 @@ pub enum Health {
     Unavailable,
 }
 
-/// One voter.
+/// The state of one voter.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct VoterReport {
     /// The node.
     pub node: NodeId,
-    /// Its name, or the start of its id.
+    /// The node's name, or a prefix of its ID.
     pub name: String,
-    /// Its zone, if known.
+    /// The node's zone, if known.
     pub zone: Option<String>,
-    /// Its state.
+    /// The voter's state.
     pub state: VoterState,
-    /// It is drained.
+    /// Whether the node is drained.
     pub is_drained: bool,
-    /// It runs a release that cannot take part in automatic replacement.
+    /// Whether the node runs a release that cannot take part in automatic replacement.
     pub is_too_old: bool,
 }
 
 /// The state of a voter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum VoterState {
-    /// It is alive and has all data.
+    /// The voter is alive and has all data.
     Ready,
-    /// It is alive and has copied this percentage of the data.
+    /// The voter is alive and has copied this percentage of the data.
     Copying(u8),
-    /// It is stopped, dead or cut off.
+    /// The voter is stopped, dead or cut off.
     Unreachable,
-    /// Its key is revoked.
+    /// The voter's key is revoked.
     Revoked,
 }
 
@@ -93,14 +93,14 @@ pub struct ChangeReport {
     pub from: Vec<NodeId>,
     /// The new voters.
     pub to: Vec<VoterReport>,
-    /// The switch is decided. Until then the previous voters serve.
+    /// Whether the switch is decided. Until then, the previous voters remain in effect.
     pub is_decided: bool,
 }
 
-/// Why the voters stay as they are.
+/// A reason why the voters cannot be changed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Obstacle {
-    /// No other node can become a voter. Growing from one copy takes two.
+    /// No other node can become a voter. Growing from one copy needs two spare nodes.
     NoSpareNode,
     /// A voter is unreachable, and the delay before its replacement has not passed.
     WaitingForVoter,
@@ -108,7 +108,7 @@ pub enum Obstacle {
     Maintenance,
     /// Too many voters run a release without automatic replacement.
     VotersTooOld,
-    /// A majority of the voters is needed to choose new ones.
+    /// No majority of the voters is reachable, which is needed to choose new ones.
     NoQuorum,
     /// The history of changes is at its limit. The next deploy of the workload resets it.
     HistoryFull,
@@ -117,15 +117,15 @@ pub enum Obstacle {
 /// The size of one store or container.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StoreUsage {
-    /// Its name in the manifest.
+    /// The name in the manifest.
     pub name: String,
-    /// It is a container of objects.
+    /// Whether this is a container of objects rather than a key-value store.
     pub is_container: bool,
-    /// Keys or objects.
+    /// Number of keys or objects.
     pub keys: u64,
-    /// Bytes, as they count towards the limit.
+    /// The size in bytes, as counted towards the limit.
     pub bytes: u64,
-    /// The limit. None if the manifest no longer names the store.
+    /// The size limit. `None` if the manifest no longer names the store.
     pub bytes_max: Option<u64>,
 }
 
@@ -134,9 +134,9 @@ pub struct StoreUsage {
 pub struct Risk {
     /// The workload whose data is at risk.
     pub workload: WorkloadName,
-    /// The risk.
+    /// The consequence of stopping the node.
     pub kind: RiskKind,
-    /// Why waiting does not help. None while the mesh is resolving it.
+    /// The reason why waiting does not help. `None` while the mesh is resolving the risk.
     pub obstacle: Option<Obstacle>,
 }
 
@@ -145,10 +145,10 @@ pub struct Risk {
 pub enum RiskKind {
     /// The node has the only reachable copy.
     OnlyCopy,
-    /// The other voters are no quorum.
+    /// The other voters do not form a quorum.
     Quorum,
     /// A quorum remains, but the node's copy is being moved to another node.
     Moving,
-    /// No quorum is reachable from here, so the node may have become a voter unseen.
+    /// No quorum is reachable from this node, so it is unknown whether the node has become a voter.
     Unknown,
 }

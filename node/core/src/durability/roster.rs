@@ -7,18 +7,19 @@ use orbweave_model::uses::STORES_MAX;
 use orbweave_model::wire::{self, WireError};
 use orbweave_model::{NodeId, Signature, limit};
 
-/// Decisions that lead from the voters in a specification to the current ones.
+/// Maximum number of decisions between the voters in a specification and the current voters.
 pub(crate) const HISTORY_MAX: usize = 112;
-/// Decisions from before the specification that a roster keeps, for nodes that have an older one.
-pub(crate) const EARLIER_MAX: usize = 8;
-/// Stores and containers whose size a roster reports.
+/// Maximum number of decisions predating the specification that a roster keeps, for nodes that have an older
+/// specification.
+pub(crate) const EARLIER_DECISIONS_MAX: usize = 8;
+/// Maximum number of stores and containers whose size a roster reports.
 pub(crate) const USAGES_MAX: usize = 4 * STORES_MAX;
 
-/// One node's part in the voters of one workload: the body of a `ROSTER` record, whose key is the workload.
+/// One node's state as a voter of one workload: the body of a `ROSTER` record, whose key is the workload.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Encode, Decode)]
 #[cbor(map)]
 pub(crate) struct Roster {
-    /// The author's certificate: other zones have no node record of it.
+    /// The author's certificate, included because other zones do not have the author's node record.
     #[cbor(n(0), with = "minicbor::bytes")]
     pub certificate: Vec<u8>,
     #[n(1)]
@@ -31,32 +32,32 @@ pub(crate) struct Roster {
     /// The voter set that the author joined last.
     #[n(4)]
     pub term: Change,
-    /// Its last seal, for other zones. Only for stores.
+    /// The author's latest seal, published for other zones. Used only for stores.
     #[n(5)]
     pub seal: Option<Successors>,
-    /// It has the data of `term`.
+    /// Whether the author has the data of `term`.
     #[n(6)]
     pub has_data: bool,
-    /// The term whose data it has deleted or overwritten.
+    /// The term whose data the author has deleted or overwritten.
     #[n(7)]
     pub discarded: Option<Change>,
     #[n(8)]
     pub election: Option<Election>,
-    /// The voters that it proposes. They copy the data before the election starts.
+    /// The voters that the author proposes. They copy the data before the election starts.
     #[n(9)]
     pub invitation: Option<VoterOrder>,
     #[n(10)]
     pub copy: Option<CopyProgress>,
     #[n(11)]
     pub usage: Vec<Usage>,
-    /// Voters that it cannot reach.
+    /// Voters that the author cannot reach.
     #[n(12)]
     pub missing: Vec<NodeId>,
     #[n(13)]
     pub lost_objects: u64,
-    /// The author's process, and its generation. By these, other zones notice that it has lost its disk.
+    /// The author's incarnation and generation, by which other zones detect that it has lost its disk.
     #[n(14)]
-    pub life: Option<(Life, u64)>,
+    pub incarnation: Option<(Life, u64)>,
 }
 
 /// A Paxos ballot: a counter, and the position of its proposer among the voters.
@@ -64,7 +65,7 @@ pub(crate) struct Roster {
 #[cbor(array)]
 pub(crate) struct Round(#[n(0)] pub u64, #[n(1)] pub u8);
 
-/// A voter's state as an acceptor in the choice of the next voters.
+/// A voter's Paxos acceptor state in the election of the next voters.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Encode, Decode)]
 #[cbor(map)]
 pub(crate) struct Election {
@@ -98,7 +99,7 @@ pub(crate) struct Decision {
     pub round: Round,
     #[n(2)]
     pub voters: Vec<NodeId>,
-    /// By the signer's position among the previous voters.
+    /// The signatures, each with its signer's position among the previous voters.
     #[n(3)]
     pub signatures: Vec<(u8, Signature)>,
 }
@@ -106,17 +107,17 @@ pub(crate) struct Decision {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
 pub(crate) struct CopyProgress {
-    /// The voter set that it copies from.
+    /// The voter set from which the data is copied.
     #[n(0)]
     pub base: Change,
     #[n(1)]
     pub percent: u8,
-    /// Only recent writes are left to copy.
+    /// Whether only recent writes are left to copy.
     #[n(2)]
     pub is_ready: bool,
 }
 
-/// The size of one store, or of a container by the name of its index.
+/// The size of one store or container. A container is identified by the name of its index.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(array)]
 pub(crate) struct Usage {
@@ -137,7 +138,7 @@ impl Roster {
             .chain(roster.seal.iter().map(|seal| &seal.voters))
             .chain(roster.invitation.iter().map(|invitation| &invitation.voters));
         let is_bounded = sets.all(|set| is_voter_set(set))
-            && roster.history.len() <= HISTORY_MAX + EARLIER_MAX
+            && roster.history.len() <= HISTORY_MAX + EARLIER_DECISIONS_MAX
             && roster.history.iter().all(|decision| decision.signatures.len() <= VOTERS_MAX)
             && roster.zone.len() <= limit::NAME_BYTES_MAX
             && roster.addresses.len() <= limit::ADDRESSES_MAX
@@ -164,12 +165,12 @@ pub struct VoterOrder {
 }
 
 impl VoterOrder {
-    /// The bytes of a record's body.
+    /// Encodes the order as a record body.
     pub fn encode(&self) -> Vec<u8> {
         wire::encode(self)
     }
 
-    /// Reads a record's body and checks its limits.
+    /// Decodes a record body and checks its limits.
     pub fn decode(body: &[u8]) -> Result<Self, WireError> {
         let order: Self = wire::decode_open("a voter order", body, limit::RECORD_BYTES_MAX)?;
         if !is_voter_set(&order.voters) {
@@ -189,11 +190,11 @@ mod tests {
     use super::*;
     use crate::cordon::{Cordon, Service};
     use crate::node_info::NodeInfo;
-    use crate::protocol::support::{has_support, with_support};
+    use crate::protocol::support::{has_roster_support, with_roster_support};
     use orbweave_golden::pinned;
 
     #[test]
-    fn rosters_and_orders_are_pinned_and_bounded() {
+    fn roster_and_order_encodings_are_stable_and_limits_are_checked() {
         let (voters, after) = (vec![NodeId([1; 32]), NodeId([2; 32])], Change::default());
         let (round, signature) = (Round(2, 1), Signature([3; 64]));
         let order = VoterOrder { after, voters: voters.clone() };
@@ -218,7 +219,7 @@ mod tests {
             usage: vec![Usage { store: "default".to_owned(), keys: 2, bytes: 300 }],
             missing: voters,
             lost_objects: 1,
-            life: Some((Life { number: 5, began: orbweave_model::Wall(6) }, 2)),
+            incarnation: Some((Life { number: 5, began: orbweave_model::Wall(6) }, 2)),
         };
         assert_eq!(Roster::decode(&pinned!("roster", &wire::encode(&roster))).as_ref(), Ok(&roster));
         assert_eq!(VoterOrder::decode(&pinned!("voter-order", &order.encode())), Ok(order));
@@ -230,8 +231,8 @@ mod tests {
     #[test]
     fn added_keys_leave_the_released_fields_readable() {
         let info = crate::testing::node_info("east");
-        let body = pinned!("node-info-with-rosters", &with_support(&info.encode()));
-        assert!(has_support(&body) && !has_support(&info.encode()));
+        let body = pinned!("node-info-with-rosters", &with_roster_support(&info.encode()));
+        assert!(has_roster_support(&body) && !has_roster_support(&info.encode()));
         assert_eq!(NodeInfo::decode(&body), Ok(info));
         let cordon = Cordon { generation: 1, service: Service::Drained };
         let body = pinned!("cordon-keeping-data", &cordon.encode_keeping_data());

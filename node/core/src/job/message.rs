@@ -1,5 +1,5 @@
-//! What nodes say to one another about jobs, in letters: these arrive whole or not at all,
-//! and may be longer than a datagram.
+//! Messages that nodes exchange about jobs. A message arrives whole or not at all, and may be longer than a
+//! datagram.
 
 use crate::job::outcome::{JobReport, LotReport};
 use crate::job::ticket::Pack;
@@ -7,102 +7,107 @@ use minicbor::bytes::ByteVec;
 use minicbor::{Decode, Encode};
 use orbweave_model::{Hash, WorkloadName};
 
-/// How a steward begins its refusal where another job has the name. Nodes of the first release say it in
-/// these words, and nothing else tells it from other reasons.
+/// The prefix of a coordinator's refusal when another job has the same name. It must not change: nodes of the
+/// first release send this text, and nothing else distinguishes this refusal from others.
 const NAME_TAKEN: &str = "there is another job of the name ";
 
-/// Why a steward refuses a job whose name another one has.
+/// Returns the refusal for a job whose name is already in use.
 pub(crate) fn name_taken(name: &WorkloadName) -> String {
-    format!("{NAME_TAKEN}{name}, and it is not run twice: see `orbweave job get {name}`")
+    format!("{NAME_TAKEN}{name}, and a job is not run twice: see `orbweave job get {name}`")
 }
 
-/// Whether that is why a steward refuses a job.
+/// Returns whether a coordinator's refusal means that the job's name is already in use.
 pub(crate) fn is_name_taken(why: &str) -> bool {
     why.starts_with(NAME_TAKEN)
 }
 
-/// One letter. Variants of a newer version are refused without harm.
+/// A message about a job. Variants from a newer version are rejected harmlessly.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum JobMessage {
-    /// To a steward: look after this job.
+    /// Requests that a coordinator accept the job with this ticket.
     #[n(0)]
     Take(#[n(0)] ByteVec),
-    /// It does, durably, with all inputs; or why not. The digest of the ticket says which it means.
+    /// The response to `Take`: the job's name, the ticket's digest, and the reason for a refusal. `None`
+    /// means that the coordinator has persisted the job with all inputs.
     #[n(1)]
     Taken(#[n(0)] WorkloadName, #[n(1)] Hash, #[n(2)] Option<String>),
-    /// To a worker: run this lot. The ticket is there where the worker may not have it, and what
-    /// tasks of another job wrote where these read that.
+    /// Requests that a worker run a batch. Includes the ticket if the worker may lack it, and the output
+    /// packs of the source job if the tasks read one.
     #[n(2)]
     Run(#[n(0)] WorkloadName, #[n(1)] u32, #[n(2)] Option<ByteVec>, #[n(3)] Option<Vec<Pack>>),
-    /// What came of it.
+    /// A worker's response for a batch.
     #[n(3)]
     Ran(#[n(0)] WorkloadName, #[n(1)] u32, #[n(2)] Ran),
-    /// To a worker: the lot is concluded, forget it.
+    /// Notifies a worker that the batch is concluded and can be discarded.
     #[n(4)]
     Over(#[n(0)] WorkloadName, #[n(1)] u32),
-    /// Among the stewards of the job that has this identity: two people may have handed in two jobs
-    /// of one name at the same moment.
+    /// A message between the coordinators of the job with this name and identity. The identity is needed
+    /// because two jobs may be submitted concurrently under one name.
     #[n(5)]
     Among(#[n(0)] WorkloadName, #[n(1)] Hash, #[n(2)] StewardMessage),
-    /// To a steward: most of them have this job, so that no other one of its name was accepted.
+    /// Notifies a coordinator that a majority has the job with this ticket, so no other job of that name was
+    /// accepted.
     #[n(6)]
     Held(#[n(0)] ByteVec),
-    /// To a steward: say what you have of this job, from this lot on.
+    /// Requests a coordinator's report on a job, starting at the given batch.
     #[n(7)]
     Tell(#[n(0)] WorkloadName, #[n(1)] u32),
-    /// This.
+    /// The response to `Tell`: the coordinator's report on the job.
     #[n(8)]
     Told(#[n(0)] WorkloadName, #[n(1)] JobReport),
-    /// Its sender lost its store: hand it the jobs that it looked after with you.
+    /// Reports that the sender lost its store, and requests the jobs that it coordinated together with the
+    /// receiver.
     #[n(9)]
     Forgot,
 }
 
-/// What one steward says to another one.
+/// A message from one job coordinator to another.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum StewardMessage {
-    /// Record this under a ballot.
+    /// Requests that the receiver record a batch's conclusion under a ballot (Paxos accept).
     #[n(0)]
     Record(#[n(0)] LotReport),
-    /// It did, durably: the lot, and the ballot.
+    /// The response to `Record`: the conclusion of this batch is durable under this ballot.
     #[n(1)]
     Recorded(#[n(0)] u32, #[n(1)] u64),
-    /// Promise to record nothing more under a lower ballot than this.
+    /// Requests a promise to record nothing more under a lower ballot (Paxos prepare).
     #[n(2)]
     Prepare(#[n(0)] u64),
-    /// It did, durably, and this is what it has recorded so far.
+    /// The response to `Prepare`: the promise is durable. Includes the conclusions recorded so far.
     #[n(3)]
     Promised(#[n(0)] u64, #[n(1)] Vec<LotReport>),
-    /// Every few seconds: under this ballot this one leads. Whether all lots are concluded.
+    /// The leader's heartbeat, sent every few seconds: its ballot, and whether all batches are concluded.
     #[n(4)]
     Leads(#[n(0)] u64, #[n(1)] bool),
-    /// To whom asked under a lower ballot: this one was promised.
+    /// Rejects a request with a lower ballot, and reports the ballot that the sender has promised.
     #[n(5)]
     Outdated(#[n(0)] u64),
-    /// Its sender lost what it had written down: say what you promised and recorded.
+    /// Reports that the sender lost its persisted state, and requests the receiver's promise and recorded
+    /// conclusions.
     #[n(6)]
     Recall,
-    /// This, durably: the highest ballot, what was recorded, and whether that is certainly all.
+    /// The response to `Recall`, sent once durable: the highest promised ballot, the recorded conclusions,
+    /// and whether they are certainly complete.
     #[n(7)]
     Recalled(#[n(0)] u64, #[n(1)] Vec<LotReport>, #[n(2)] bool),
 }
 
-/// A worker's answer.
+/// A worker's response to a request to run a batch.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum Ran {
-    /// Its signed receipt.
+    /// The batch has run. Contains the worker's signed receipt.
     #[n(0)]
     Receipt(#[n(0)] ByteVec),
-    /// It has no room now.
+    /// The worker has no free capacity at the moment.
     #[n(1)]
     Busy,
-    /// It cannot run the job, and why.
+    /// The worker cannot run the job, for the given reason.
     #[n(2)]
     Unable(#[n(0)] String),
-    /// It does not know the job: send the ticket.
+    /// The job is unknown to the worker, which needs the ticket.
     #[n(3)]
     Unknown,
-    /// It is at it.
+    /// The batch is running.
     #[n(4)]
     Working,
 }

@@ -1,15 +1,15 @@
-//! Jobs: a component runs once for each of many tasks, ends, and leaves signed receipts.
+//! Jobs: a component runs to completion once for each of many tasks, and leaves signed receipts.
 //!
-//! A job is no record: nobody hears of it but those who look after it. Its ticket, which an
-//! operator signs, names up to three *stewards*. It is accepted when most of them have it, with
-//! all inputs, on their disks. Its tasks go in lots to *workers*: the steward that leads hands
-//! them out, a worker runs them and signs a receipt over their output, and the stewards write
-//! that down.
+//! A job is not a replicated record: only the nodes involved in it receive it. Its ticket, signed by an
+//! operator, names up to three *coordinators* (`stewards` in the API). The job is accepted once a majority of
+//! them have persisted it with all inputs. The leading coordinator dispatches the tasks in batches (`lots` in
+//! the API) to *workers*. A worker runs a batch and signs a receipt for its output, and the coordinators
+//! persist the receipt.
 //!
-//! What they write down is a register for each lot, decided as in Paxos (Lamport, 1998). The
-//! steward that leads has a ballot, and most stewards promised to follow it before it hands
-//! anything out; what most of them recorded under one ballot is the lot's conclusion, whoever
-//! leads later. A lot may be run more than once, and has one conclusion.
+//! The coordinators keep one register per batch, decided by Paxos (Lamport, 1998). The leader has a ballot,
+//! and dispatches nothing until a majority of the coordinators have promised to follow it. The value that a
+//! majority recorded under one ballot is the batch's conclusion, under all later leaders. A batch may run
+//! more than once, but has only one conclusion.
 
 pub mod message;
 pub mod outcome;
@@ -22,34 +22,35 @@ use minicbor::{Decode, Encode};
 use orbweave_model::{Wall, WorkloadName};
 use outcome::LotReport;
 
-/// Jobs that one node looks after at once.
+/// Maximum number of jobs that one node coordinates at a time.
 pub const JOBS_MAX: usize = 1_024;
-/// Jobs of which a node tells at once, the newest. Each is found by its name.
+/// Maximum number of jobs in a node's listing, newest first. Any job can still be looked up by name.
 pub const LISTED_MAX: usize = 64;
 
-/// What a steward writes down, one entry each.
+/// An entry that a job coordinator persists.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum Kept {
-    /// The ticket.
+    /// The job's signed ticket.
     #[n(0)]
     Ticket(#[n(0)] ByteVec),
-    /// The highest ballot that it promised.
+    /// The highest ballot that the coordinator has promised for the job.
     #[n(1)]
     Promised(#[n(0)] WorkloadName, #[n(1)] u64),
-    /// A lot's conclusion, as far as this steward knows.
+    /// The conclusion that the coordinator has recorded for one batch of the job.
     #[n(2)]
     Lot(#[n(0)] WorkloadName, #[n(1)] LotReport),
-    /// All lots are concluded.
+    /// Marks that all batches of the job are concluded.
     #[n(3)]
     Over(#[n(0)] WorkloadName),
-    /// It was over, and forgotten to make room for others: until when nobody may take its name.
+    /// A tombstone for a finished job that was evicted to free capacity. Its name stays reserved until the
+    /// given time.
     #[n(4)]
     Gone(#[n(0)] WorkloadName, #[n(1)] Wall),
 }
 
 impl Kept {
-    /// Under what it is kept: the next of the same takes its place.
-    pub(crate) fn key(name: &WorkloadName, what: &str) -> Vec<u8> {
-        format!("{name} {what}").into_bytes()
+    /// Returns the storage key of a job's entry. A later entry with the same key replaces the earlier one.
+    pub(crate) fn key(name: &WorkloadName, suffix: &str) -> Vec<u8> {
+        format!("{name} {suffix}").into_bytes()
     }
 }

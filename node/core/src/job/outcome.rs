@@ -1,4 +1,4 @@
-//! How a lot ends, and how one tells from what stewards say whether it did.
+//! Batch results, and how to determine from the coordinators' reports whether a batch is concluded.
 
 use crate::job::ticket::{JobSpec, Pack};
 use minicbor::bytes::ByteVec;
@@ -9,60 +9,61 @@ use orbweave_model::{Hash, MeshId, NodeId, WorkloadName, limit};
 use orbweave_state::record::{Opener, Record, RecordKind};
 use std::collections::BTreeMap;
 
-/// A signed receipt: those of all lots of a job fit one letter.
+/// Maximum size of a signed receipt, chosen so that the receipts of all batches of a job fit into one
+/// message.
 pub const RECEIPT_BYTES_MAX: usize = 640;
 
-/// What a worker signs of a lot that it ran.
+/// A worker's signed statement of the result of a batch.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
 pub struct Receipt {
-    /// The job: see [`JobSpec::identity`].
+    /// The job's identity: see [`JobSpec::identity`].
     #[n(0)]
     pub job: Hash,
-    /// The lot.
+    /// The number of the batch.
     #[n(1)]
     pub lot: u32,
-    /// The output of each task, and how it ended.
+    /// The blob that holds the output and exit status of each task.
     #[n(2)]
     pub output: Pack,
-    /// Tasks that failed to the last.
+    /// Number of tasks that failed on every attempt.
     #[n(3)]
     pub failed: u32,
-    /// How long the lot took, in milliseconds.
+    /// The duration of the batch, in milliseconds.
     #[n(4)]
     pub took_ms: u64,
 }
 
-/// Why bytes are no receipt for a lot. Nothing was changed.
+/// An error from verifying a receipt. No state was changed.
 #[derive(Debug, thiserror::Error)]
 pub enum ReceiptError {
-    /// Not signed, or not by whom it says.
+    /// The record is not validly signed by its stated author.
     #[error(transparent)]
     Record(#[from] orbweave_state::record::RecordError),
-    /// Not understood.
+    /// The body cannot be decoded.
     #[error(transparent)]
     Wire(#[from] WireError),
-    /// Of something else.
-    #[error("a receipt for something else")]
+    /// The record is not a receipt, or belongs to another job.
+    #[error("not a receipt for this job")]
     Other,
-    /// Longer than any that says only what it should.
+    /// The receipt has this many bytes, which exceeds [`RECEIPT_BYTES_MAX`].
     #[error("a receipt of {0} bytes, more than the {RECEIPT_BYTES_MAX} allowed")]
     Long(usize),
 }
 
 impl Receipt {
-    /// The bytes of a receipt's body.
+    /// Encodes the receipt as a record body.
     pub fn encode(&self) -> Vec<u8> {
         wire::encode(self)
     }
 
-    /// What a receipt says that was verified before.
+    /// Decodes a previously verified receipt, without checking its signature.
     pub(crate) fn peek(bytes: &[u8]) -> Option<Self> {
         let body = Record::peek(bytes).ok()?;
         wire::decode_open("a receipt", body, limit::RECORD_BYTES_MAX).ok()
     }
 
-    /// Verifies a receipt; who signed it, and what it says.
+    /// Verifies a receipt, and returns its signer and content.
     pub fn open(
         bytes: &[u8],
         mesh: MeshId,
@@ -81,11 +82,11 @@ impl Receipt {
     }
 }
 
-/// The longest reason that is recorded.
+/// Maximum length, in bytes, of a recorded failure reason.
 pub const REASON_BYTES_MAX: usize = 300;
 
-/// A reason that somebody gave, no longer than it may be.
-pub(crate) fn shortened(reason: &str) -> String {
+/// Truncates a reason to [`REASON_BYTES_MAX`] bytes, at a character boundary.
+pub(crate) fn truncate_reason(reason: &str) -> String {
     let mut end = reason.len().min(REASON_BYTES_MAX);
     while !reason.is_char_boundary(end) {
         end -= 1;
@@ -93,27 +94,29 @@ pub(crate) fn shortened(reason: &str) -> String {
     reason[..end].to_owned()
 }
 
-/// How a lot ended. Of two that differ one holds: what most stewards recorded under one ballot.
+/// The final result of a batch. If coordinators differ, the result that a majority recorded under one ballot
+/// is valid.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum Conclusion {
-    /// A worker ran it: its signed receipt.
+    /// A worker ran the batch. Contains its signed receipt.
     #[n(0)]
     Ran(#[n(0)] ByteVec),
-    /// It was cancelled. It may have run.
+    /// The batch was cancelled. It may have run.
     #[n(1)]
     Cancelled,
-    /// No worker gave a receipt for it in time. It may have run.
+    /// No worker returned a receipt in time, for the given reason. The batch may have run.
     #[n(2)]
     GivenUp(#[n(0)] String),
-    /// It certainly did not run: no worker was asked, or what it should read was never written.
+    /// The batch certainly did not run: it was never dispatched, or its input was never written.
     #[n(3)]
     NotRun(#[n(0)] String),
 }
 
 impl Conclusion {
-    /// What a later leader may say who finds this. That a lot did not run, only the one knows who would
-    /// have handed it out: where few recorded its word, another leader may have done so meanwhile.
-    pub(crate) fn passed_on(self) -> Self {
+    /// Returns the conclusion that a later leader proposes when it finds this one. `NotRun` becomes
+    /// `GivenUp`: if only a minority recorded it, another leader may have dispatched the batch in the
+    /// meantime.
+    pub(crate) fn for_next_leader(self) -> Self {
         match self {
             Self::NotRun(why) => Self::GivenUp(why),
             other => other,
@@ -121,61 +124,61 @@ impl Conclusion {
     }
 }
 
-/// What one steward has on its disk of one lot.
+/// The conclusion that one coordinator has persisted for one batch.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
 pub struct LotReport {
-    /// The lot.
+    /// The number of the batch.
     #[n(0)]
     pub lot: u32,
-    /// Under which ballot it was recorded.
+    /// The ballot under which the conclusion was recorded.
     #[n(1)]
     pub ballot: u64,
-    /// What.
+    /// The recorded conclusion.
     #[n(2)]
     pub conclusion: Conclusion,
 }
 
-/// What one steward knows of a job.
+/// One coordinator's state of a job.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
 pub struct JobReport {
-    /// The steward.
+    /// The coordinator that made this report.
     #[n(0)]
     pub steward: NodeId,
     /// The signed ticket.
     #[n(1)]
     pub ticket: ByteVec,
-    /// Lots that it recorded.
+    /// The batch conclusions that the coordinator has recorded.
     #[n(2)]
     pub lots: Vec<LotReport>,
-    /// Lots that run, as far as it knows, and where: it leads.
+    /// The running batches and their workers. Empty unless this coordinator is the leader.
     #[n(3)]
     pub running: Vec<(u32, NodeId)>,
-    /// Why others do not, if it leads and knows.
+    /// The reason why the remaining batches are not running, if this coordinator is the leader and has one.
     #[n(4)]
     pub waits: Option<String>,
 }
 
-/// The conclusion of each lot that has one: what most stewards recorded under one ballot.
-/// Fewer reports than that conclude nothing, whatever they say.
+/// Returns the conclusion of each batch for which a majority of the coordinators recorded the same value
+/// under one ballot. Reports from a minority conclude nothing.
 pub fn concluded(spec: &JobSpec, reports: &[JobReport]) -> BTreeMap<u32, Conclusion> {
     let reports: BTreeMap<NodeId, &JobReport> =
         reports.iter().map(|report| (report.steward, report)).collect();
-    let mut said: BTreeMap<u32, Vec<(u64, &Conclusion)>> = BTreeMap::new();
-    for report in spec.stewards.iter().filter_map(|steward| reports.get(steward)) {
-        // One word of each steward on each lot.
-        let lots: BTreeMap<u32, &LotReport> = report.lots.iter().map(|lot| (lot.lot, lot)).collect();
-        for (number, lot) in lots {
-            said.entry(number).or_default().push((lot.ballot, &lot.conclusion));
+    let mut votes: BTreeMap<u32, Vec<(u64, &Conclusion)>> = BTreeMap::new();
+    for report in spec.stewards.iter().filter_map(|coordinator| reports.get(coordinator)) {
+        // Count at most one vote per coordinator and batch.
+        let batches: BTreeMap<u32, &LotReport> = report.lots.iter().map(|batch| (batch.lot, batch)).collect();
+        for (number, batch) in batches {
+            votes.entry(number).or_default().push((batch.ballot, &batch.conclusion));
         }
     }
-    let agreed = |said: &[(u64, &Conclusion)]| {
-        let count = |one: &(u64, &Conclusion)| said.iter().filter(|other| *other == one).count();
+    let agreed = |votes: &[(u64, &Conclusion)]| {
+        let count = |one: &(u64, &Conclusion)| votes.iter().filter(|other| *other == one).count();
         let majority = if plant::on(Plant::ReceiptFromOne) { 1 } else { spec.majority() };
-        said.iter().find(|one| count(one) >= majority).map(|(_, conclusion)| (*conclusion).clone())
+        votes.iter().find(|one| count(one) >= majority).map(|(_, conclusion)| (*conclusion).clone())
     };
-    said.into_iter().filter_map(|(lot, said)| Some((lot, agreed(&said)?))).collect()
+    votes.into_iter().filter_map(|(batch, votes)| Some((batch, agreed(&votes)?))).collect()
 }
 
 #[cfg(test)]
@@ -201,27 +204,33 @@ mod tests {
         }
     }
 
-    fn says(steward: u8, lot: u32, ballot: u64, why: &str) -> JobReport {
+    fn report(coordinator: u8, batch: u32, ballot: u64, why: &str) -> JobReport {
         let conclusion = Conclusion::GivenUp(why.to_owned());
-        let lots = vec![LotReport { lot, ballot, conclusion }];
+        let batches = vec![LotReport { lot: batch, ballot, conclusion }];
         JobReport {
-            steward: NodeId([steward; 32]),
+            steward: NodeId([coordinator; 32]),
             ticket: Vec::new().into(),
-            lots,
+            lots: batches,
             running: Vec::new(),
             waits: None,
         }
     }
 
     #[test]
-    fn only_what_most_stewards_recorded_under_one_ballot_is_concluded() {
+    fn batch_is_concluded_only_by_a_majority_under_one_ballot() {
         let concluded = |reports: &[JobReport]| concluded(&spec(), reports);
-        assert!(concluded(&[says(1, 0, 0, "a")]).is_empty(), "one alone");
-        assert!(concluded(&[says(1, 0, 0, "a"), says(1, 0, 0, "a")]).is_empty(), "one, twice");
-        assert!(concluded(&[says(1, 0, 0, "a"), says(9, 0, 0, "a")]).is_empty(), "one, and a stranger");
-        assert!(concluded(&[says(1, 0, 0, "a"), says(2, 0, 1, "a")]).is_empty(), "under two ballots");
-        assert!(concluded(&[says(1, 0, 0, "a"), says(2, 0, 0, "b")]).is_empty(), "two words");
-        let two = concluded(&[says(3, 0, 1, "b"), says(1, 0, 4, "a"), says(2, 0, 4, "a")]);
+        assert!(concluded(&[report(1, 0, 0, "a")]).is_empty(), "a single coordinator");
+        assert!(
+            concluded(&[report(1, 0, 0, "a"), report(1, 0, 0, "a")]).is_empty(),
+            "the same coordinator twice"
+        );
+        assert!(
+            concluded(&[report(1, 0, 0, "a"), report(9, 0, 0, "a")]).is_empty(),
+            "a coordinator and an unrelated node"
+        );
+        assert!(concluded(&[report(1, 0, 0, "a"), report(2, 0, 1, "a")]).is_empty(), "under two ballots");
+        assert!(concluded(&[report(1, 0, 0, "a"), report(2, 0, 0, "b")]).is_empty(), "different conclusions");
+        let two = concluded(&[report(3, 0, 1, "b"), report(1, 0, 4, "a"), report(2, 0, 4, "a")]);
         assert_eq!(two, BTreeMap::from([(0, Conclusion::GivenUp("a".to_owned()))]));
     }
 }

@@ -1,4 +1,4 @@
-//! What a pack holds: the standard input of each task of a lot, or what each left behind.
+//! The content of a pack: a blob with the standard input, or the results, of each task in a batch.
 
 pub mod pieces;
 
@@ -6,74 +6,74 @@ use minicbor::bytes::ByteVec;
 use minicbor::{Decode, Encode};
 use orbweave_model::wire::{self, WireError};
 
-/// The standard input of each task of a lot, in their order.
+/// The standard input of each task in a batch, in task order.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Encode, Decode)]
 #[cbor(map)]
 pub struct Inputs {
-    /// One for each task.
+    /// The standard input of each task.
     #[n(0)]
     pub tasks: Vec<ByteVec>,
 }
 
-/// What each task of a lot left behind, in their order.
+/// The results of the tasks in a batch, in task order.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Encode, Decode)]
 #[cbor(map)]
 pub struct Outputs {
-    /// One for each task.
+    /// The result of each task.
     #[n(0)]
     pub tasks: Vec<TaskOutput>,
 }
 
-/// What one task left behind.
+/// The exit status and output of one task.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Encode, Decode)]
 #[cbor(map)]
 pub struct TaskOutput {
-    /// Its status: 0 for success; none where it did not come to its end.
+    /// The exit status, 0 for success. `None` if the task did not run to completion.
     #[n(0)]
     pub status: Option<i32>,
-    /// Why it did not.
+    /// The reason why the task did not run to completion.
     #[n(1)]
     pub failure: Option<String>,
-    /// What it wrote to its standard output.
+    /// The task's standard output.
     #[n(2)]
     #[cbor(with = "minicbor::bytes")]
     pub stdout: Vec<u8>,
-    /// What it wrote to its standard error.
+    /// The task's standard error.
     #[n(3)]
     #[cbor(with = "minicbor::bytes")]
     pub stderr: Vec<u8>,
-    /// How often it was run here.
+    /// Number of times that this worker ran the task.
     #[n(4)]
     pub runs: u32,
 }
 
 impl TaskOutput {
-    /// Whether it did what it should.
+    /// Returns whether the task exited with status 0.
     pub fn succeeded(&self) -> bool {
         self.status == Some(0)
     }
 }
 
 impl Inputs {
-    /// The pack's bytes.
+    /// Encodes the inputs as a pack.
     pub fn encode(&self) -> Vec<u8> {
         wire::encode(self)
     }
 
-    /// Reads a pack, which its hash has verified.
+    /// Decodes a pack that has been verified by its hash.
     pub fn decode(bytes: &[u8]) -> Result<Self, WireError> {
-        wire::decode_open("the input of a lot", bytes, usize::MAX)
+        wire::decode_open("the input of a batch", bytes, usize::MAX)
     }
 }
 
 impl Outputs {
-    /// The pack's bytes.
+    /// Encodes the outputs as a pack.
     pub fn encode(&self) -> Vec<u8> {
         wire::encode(self)
     }
 
-    /// Reads a pack, which its hash has verified.
+    /// Decodes a pack that has been verified by its hash.
     pub fn decode(bytes: &[u8]) -> Result<Self, WireError> {
-        wire::decode_open("the output of a lot", bytes, usize::MAX)
+        wire::decode_open("the output of a batch", bytes, usize::MAX)
     }
 }

@@ -1,25 +1,27 @@
-//! The job whose output another one reads.
+//! The source job: a job whose output is the input of another job.
 
 use crate::job::ticket::{OUTPUTS_BYTES_MAX, Pack};
 use minicbor::{Decode, Encode};
 use orbweave_model::{Hash, NodeId, WorkloadName};
 
-/// The job whose output another one reads, as its ticket names it.
+/// A ticket's reference to the job whose output it reads.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
 pub struct Source {
-    /// Its name.
+    /// The name of the source job.
     #[n(0)]
     pub job: WorkloadName,
-    /// Which job of that name: see [`JobSpec::identity`](crate::job::ticket::JobSpec::identity).
+    /// Distinguishes the source job from others with the same name: see
+    /// [`JobSpec::identity`](crate::job::ticket::JobSpec::identity).
     #[n(1)]
     pub identity: Hash,
-    /// Who look after it.
+    /// The coordinators of the source job.
     #[n(2)]
     pub stewards: Vec<NodeId>,
 }
 
-/// Whether a lot would read more than may be. Stewards and leaders may say any size.
-pub(crate) fn is_too_much(packs: &[Pack]) -> bool {
+/// Returns whether the packs together exceed the amount that a batch may read. Their sizes come from other
+/// nodes and are not trusted.
+pub(crate) fn exceeds_input_limit(packs: &[Pack]) -> bool {
     packs.iter().map(|pack| pack.size).fold(0, u64::saturating_add) > OUTPUTS_BYTES_MAX
 }

@@ -1,6 +1,6 @@
-//! What an operator asks for: the body of a job's ticket.
+//! The specification of a job, which is the body of its signed ticket.
 
-use crate::common::{Quorum, joined};
+use crate::common::{Quorum, concat_cbor_maps};
 use crate::job::outcome::Receipt;
 use crate::job::source::Source;
 use minicbor::bytes::ByteVec;
@@ -12,35 +12,35 @@ use orbweave_state::record::Record;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Stewards of one job.
+/// Maximum number of coordinators per job.
 pub const STEWARDS_MAX: usize = 3;
-/// Lots of one job: each is a register on every steward, and has its input in the ticket.
+/// Maximum number of batches per job. Each has a register on every coordinator, and an input in the ticket.
 pub const LOTS_MAX: u32 = 1_024;
-/// Tasks of one lot.
+/// Maximum number of tasks per batch.
 pub const LOT_MAX: u32 = 4_096;
-/// Arguments, and variables of the environment, together.
+/// Maximum total number of arguments and environment variables.
 pub const WORDS_MAX: usize = 1_024;
-/// What a lot is given to read in one pack, and what it may leave behind unless its job says more.
+/// Maximum size of a batch's input pack, and the default limit on its output.
 pub const PACK_BYTES_MAX: u64 = 1024 * 1024 * 1024;
-/// What a lot may leave behind at all, and read of another job.
+/// Absolute limit on a batch's output, and on the input that it reads from another job.
 pub const OUTPUTS_BYTES_MAX: u64 = 64 * 1024 * 1024 * 1024;
 
-/// What a lot reads is at its worker by then.
-const FETCHED_WITHIN: Duration = Duration::from_secs(3_600);
+/// Maximum time for a worker to fetch the input of a batch.
+const FETCH_TIME_MAX: Duration = Duration::from_secs(3_600);
 
-/// A blob that holds something for, or of, each task of a lot.
+/// A reference to a blob that holds the input or output of each task in a batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 #[cbor(array)]
 pub struct Pack {
-    /// Its hash.
+    /// The hash of the blob.
     #[n(0)]
     pub hash: Hash,
-    /// Its size in bytes.
+    /// The size of the blob in bytes.
     #[n(1)]
     pub size: u64,
 }
 
-/// The body of a ticket.
+/// The specification of a job: the body of its ticket.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
 pub struct JobSpec {
@@ -53,58 +53,59 @@ pub struct JobSpec {
     /// The environment of every task.
     #[n(2)]
     pub env: Vec<(String, String)>,
-    /// How many tasks there are.
+    /// Number of tasks.
     #[n(3)]
     pub tasks: u32,
-    /// How many go together to one worker. The last lot may have fewer.
+    /// The batch size: the number of tasks sent to a worker together. The last batch may be smaller.
     #[n(4)]
     pub lot: u32,
-    /// The standard input of the tasks, a pack for each lot; none if they have no input.
+    /// The standard input of the tasks, one pack per batch. Empty if the tasks have no input.
     #[n(5)]
     pub inputs: Vec<Pack>,
-    /// Conditions over the labels of workers.
+    /// The label selector that workers must match.
     #[n(6)]
     pub requires: Selector,
-    /// What one task takes while it runs.
+    /// Resources that one task requires while it runs.
     #[n(7)]
     pub need: Resources,
-    /// The longest that a task may run, in milliseconds.
+    /// Maximum running time of a task, in milliseconds.
     #[n(8)]
     pub task_ms: u64,
-    /// Nothing is begun after.
+    /// The time after which no batch is started.
     #[n(9)]
     pub deadline: Wall,
-    /// How often a task that failed is run again.
+    /// Maximum number of retries of a failed task.
     #[n(10)]
     pub retries: u32,
-    /// Who look after it.
+    /// The job's coordinators.
     #[n(11)]
     pub stewards: Vec<NodeId>,
-    /// Whether what is not concluded yet shall not be run.
+    /// Whether the job is cancelled: batches that are not yet concluded must not run.
     #[n(12)]
     pub cancelled: bool,
-    /// The job whose tasks write the standard input of these. Task by task where both have as many,
-    /// and in lots of one size; where this one has one task, that reads all, in their order.
+    /// The job whose output is the standard input of this one. If both jobs have the same task count and
+    /// batch size, each task reads the output of the matching task. If this job has one task, it reads all
+    /// outputs in order.
     #[n(13)]
     pub source: Option<Source>,
 }
 
-/// What the body of a ticket says beside its [`JobSpec`]. Nodes of the first release pass it on and do
-/// not know it: it is no part of what tells one job from another.
+/// Additional settings stored in a ticket's body beside its [`JobSpec`]. They are not part of the job's
+/// identity, because nodes of the first release forward them without interpreting them.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Encode, Decode)]
 #[cbor(map)]
 #[non_exhaustive]
 pub struct JobOptions {
-    /// What a task may write to each of its outputs; none for [`PACK_BYTES_MAX`].
+    /// Maximum number of bytes that a task may write to each of its outputs. `None` means [`PACK_BYTES_MAX`].
     #[n(14)]
     pub output_bytes_max: Option<u64>,
-    /// What its tasks may use of the world outside the mesh.
+    /// The resources outside the mesh that the tasks may access.
     #[n(15)]
     pub uses: Option<Uses>,
 }
 
 impl JobOptions {
-    /// What the ticket says.
+    /// Decodes the options from a ticket and checks their limits.
     pub fn of(record: &Record) -> Result<Self, WireError> {
         let what = "the options of a job";
         let options: Self = wire::decode_open(what, record.body(), limit::RECORD_BYTES_MAX)?;
@@ -116,10 +117,11 @@ impl JobOptions {
         }
     }
 
-    /// What a task may write to each of its outputs, and what a lot of so many tasks may leave behind.
+    /// Returns the size limits for each output of a task, and for the total output of a batch of `tasks`
+    /// tasks.
     pub fn output_bounds(&self, tasks: u64) -> (u64, u64) {
         let Some(each) = self.output_bytes_max else {
-            // More than that stewards of the first release would not take.
+            // Coordinators of the first release would reject a larger output.
             return (PACK_BYTES_MAX, PACK_BYTES_MAX);
         };
         let each = each.min(OUTPUTS_BYTES_MAX);
@@ -129,91 +131,92 @@ impl JobOptions {
 }
 
 impl JobSpec {
-    /// The bytes of a ticket's body.
+    /// Encodes the specification as a ticket body.
     pub fn encode(&self) -> Vec<u8> {
         wire::encode(self)
     }
 
-    /// The same with options.
+    /// Encodes the specification together with `options` as a ticket body.
     pub fn encode_with(&self, options: &JobOptions) -> Vec<u8> {
-        joined(&self.encode(), &wire::encode(options))
+        concat_cbor_maps(&self.encode(), &wire::encode(options))
     }
 
-    /// The body of a ticket, read once however often it is asked for.
+    /// Decodes the specification from a ticket. The result is cached in the record.
     pub fn of(record: &Record) -> Result<Arc<Self>, WireError> {
         record.read(|body| wire::decode_open("a job", body, limit::RECORD_BYTES_MAX))
     }
 
-    /// What tells one job from another, whoever holds which ticket of it: one that calls it off
-    /// is of the same job.
+    /// Returns a hash that identifies the job across its tickets: a ticket that cancels a job has the same
+    /// identity as the original.
     pub fn identity(&self, author: &PublicKey) -> Hash {
-        let called_off = Self { cancelled: true, ..self.clone() };
-        Hash::of(&[&called_off.encode()[..], author.as_bytes()].concat())
+        let cancelled_spec = Self { cancelled: true, ..self.clone() };
+        Hash::of(&[&cancelled_spec.encode()[..], author.as_bytes()].concat())
     }
 
-    /// How many lots there are.
+    /// Returns the number of batches.
     pub fn lots(&self) -> u32 {
         self.tasks.div_ceil(self.lot.max(1))
     }
 
-    /// The tasks of a lot.
-    pub fn tasks_of(&self, lot: u32) -> std::ops::Range<u32> {
-        let start = lot.saturating_mul(self.lot);
+    /// Returns the task numbers of a batch.
+    pub fn tasks_of(&self, batch: u32) -> std::ops::Range<u32> {
+        let start = batch.saturating_mul(self.lot);
         start..start.saturating_add(self.lot).min(self.tasks)
     }
 
-    /// No worker takes longer for a lot, with all that it fetches: each task has its time, and its
-    /// further tries.
-    pub(crate) fn longest_run(&self) -> Duration {
+    /// Returns the maximum time that a worker needs for a batch: the time to fetch its input, plus the time
+    /// limit of every task and retry.
+    pub(crate) fn max_batch_duration(&self) -> Duration {
         let tries = u64::from(self.lot).saturating_mul(u64::from(self.retries) + 1);
-        Duration::from_millis(self.task_ms.saturating_mul(tries)).saturating_add(FETCHED_WITHIN)
+        Duration::from_millis(self.task_ms.saturating_mul(tries)).saturating_add(FETCH_TIME_MAX)
     }
 
-    /// Whether a receipt is for this lot of the job that has this identity, and within bounds.
-    pub(crate) fn is_output_of(&self, receipt: &Receipt, identity: Hash, lot: u32) -> bool {
+    /// Returns whether a receipt belongs to this batch of the job with this identity, and is within the
+    /// limits.
+    pub(crate) fn is_valid_receipt(&self, receipt: &Receipt, identity: Hash, batch: u32) -> bool {
         receipt.job == identity
-            && receipt.lot == lot
-            && lot < self.lots()
+            && receipt.lot == batch
+            && batch < self.lots()
             && receipt.output.size <= OUTPUTS_BYTES_MAX
-            && receipt.failed as usize <= self.tasks_of(lot).len()
+            && receipt.failed as usize <= self.tasks_of(batch).len()
     }
 
-    /// How many stewards are most of them.
+    /// Returns the number of coordinators that form a majority.
     pub fn majority(&self) -> usize {
         Quorum(&self.stewards).size()
     }
 
-    /// What is out of bounds, in words.
+    /// Validates the specification, and returns a description of the first violated limit, if any.
     pub fn flaw(&self) -> Option<String> {
-        let mut stewards = self.stewards.clone();
-        stewards.sort_unstable();
-        stewards.dedup();
+        let mut coordinators = self.stewards.clone();
+        coordinators.sort_unstable();
+        coordinators.dedup();
         let words = self.args.len() + self.env.len();
         let is_large = |pack: &Pack| pack.size > PACK_BYTES_MAX;
         let flaws = [
-            (self.tasks == 0, "it has no task".to_owned()),
-            (!(1..=LOT_MAX).contains(&self.lot), format!("a lot must have 1 to {LOT_MAX} tasks")),
-            (self.lots() > LOTS_MAX, format!("it has more than {LOTS_MAX} lots: make them larger")),
+            (self.tasks == 0, "it has no tasks".to_owned()),
+            (!(1..=LOT_MAX).contains(&self.lot), format!("a batch must have 1 to {LOT_MAX} tasks")),
+            (self.lots() > LOTS_MAX, format!("it has more than {LOTS_MAX} batches: make them larger")),
             (
                 !self.inputs.is_empty() && self.inputs.len() as u64 != u64::from(self.lots()),
-                "it must have an input for each lot, or none at all".to_owned(),
+                "it must have an input for each batch, or none at all".to_owned(),
             ),
             (self.inputs.iter().any(is_large), format!("an input has more than {PACK_BYTES_MAX} bytes")),
             (words > WORDS_MAX, format!("it has more than {WORDS_MAX} arguments and variables")),
             (
-                !(1..=STEWARDS_MAX).contains(&stewards.len()) || stewards.len() < self.stewards.len(),
-                format!("it must have 1 to {STEWARDS_MAX} stewards, each once"),
+                !(1..=STEWARDS_MAX).contains(&coordinators.len()) || coordinators.len() < self.stewards.len(),
+                format!("it must have 1 to {STEWARDS_MAX} different coordinators"),
             ),
             (
                 self.source.is_some() && !self.inputs.is_empty(),
-                "its tasks cannot read an input of their own and what another job wrote".to_owned(),
+                "its tasks cannot read both their own input and the output of another job".to_owned(),
             ),
             (
                 self.source.as_ref().is_some_and(|s| !(1..=STEWARDS_MAX).contains(&s.stewards.len())),
-                format!("the job that it reads from must have 1 to {STEWARDS_MAX} stewards"),
+                format!("its source job must have 1 to {STEWARDS_MAX} coordinators"),
             ),
-            (self.task_ms == 0, "its tasks have no time to run".to_owned()),
+            (self.task_ms == 0, "the time limit of its tasks is zero".to_owned()),
         ];
-        flaws.into_iter().find(|(is_so, _)| *is_so).map(|(_, why)| why)
+        flaws.into_iter().find(|(is_violated, _)| *is_violated).map(|(_, why)| why)
     }
 }

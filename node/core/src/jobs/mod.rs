@@ -1,10 +1,10 @@
-//! This node's part in jobs: it takes them in for people, looks after them as a steward, and runs
-//! their batches as a worker. How jobs work is described at [`crate::job`]; its messages call a batch
-//! a lot.
+//! This node's roles in jobs: it accepts submissions from users, coordinates jobs, and runs their batches as
+//! a worker. See [`crate::job`] for the protocol, whose messages call a batch a `lot` and a coordinator a
+//! `steward`.
 
-mod lead;
+mod coordinator;
+mod leader;
 mod source;
-mod steward;
 mod submission;
 mod tickets;
 pub(crate) mod view;
@@ -18,17 +18,18 @@ use orbweave_model::{Hash, NodeId, Wall, WorkloadName};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// All that a node has to do with jobs.
+/// A node's state for the jobs that it submits or coordinates.
 #[derive(Debug, Default)]
 pub(crate) struct Jobs {
     submissions: BTreeMap<CommandId, submission::Submission>,
-    stewarded: BTreeMap<WorkloadName, steward::Steward>,
-    /// Names of jobs that were over and forgotten to make room for others, and until when nobody may
-    /// take them.
-    gone: BTreeMap<WorkloadName, Wall>,
-    /// Conclusions that wait for the output of their batch, by its hash.
-    incoming: BTreeMap<Hash, Vec<steward::Incoming>>,
-    /// How long this node must have known an expired job before it deletes the job. None for the default.
+    coordinated: BTreeMap<WorkloadName, coordinator::JobCoordinator>,
+    /// The names of finished jobs that were evicted to free capacity, each with the time until which it stays
+    /// reserved.
+    tombstones: BTreeMap<WorkloadName, Wall>,
+    /// Conclusions that are waiting for their batch's output to be fetched, by the output's hash.
+    awaiting_output: BTreeMap<Hash, Vec<coordinator::PendingConclusion>>,
+    /// Minimum time for which this node must have held an expired job before deleting it. `None` selects the
+    /// default.
     grace: Option<Duration>,
 }
 
@@ -37,35 +38,38 @@ impl Jobs {
         self.grace = Some(grace);
     }
 
-    /// The components, inputs and outputs of the jobs that this node coordinates or submits.
+    /// Returns the hashes of the components, inputs and outputs of the jobs that this node coordinates or
+    /// submits.
     pub fn blobs(&self) -> impl Iterator<Item = Hash> {
         let submitted = self.submissions.values().flat_map(|submission| submission.blobs.iter().copied());
-        let coordinated = self.stewarded.values().flat_map(steward::Steward::blobs);
-        coordinated.chain(submitted).chain(self.incoming.keys().copied())
+        let coordinated = self.coordinated.values().flat_map(coordinator::JobCoordinator::blobs);
+        coordinated.chain(submitted).chain(self.awaiting_output.keys().copied())
     }
 
     pub fn handle_message(&mut self, ctx: &mut Context, view: &View<'_>, from: NodeId, message: JobMessage) {
         match message {
-            JobMessage::Take(ticket) => self.on_take(ctx, view, from, &ticket),
-            JobMessage::Taken(job, ticket, refused) => self.on_taken(ctx, view, from, &job, ticket, refused),
-            JobMessage::Held(ticket) => self.on_held(ctx, view, from, &ticket),
+            JobMessage::Take(ticket) => self.on_admit_request(ctx, view, from, &ticket),
+            JobMessage::Taken(job, ticket, refused) => {
+                self.on_admit_response(ctx, view, from, &job, ticket, refused)
+            }
+            JobMessage::Held(ticket) => self.on_job_accepted(ctx, view, from, &ticket),
             JobMessage::Among(job, identity, message) => {
-                let known = self.stewarded.get(&job);
+                let known = self.coordinated.get(&job);
                 if known.is_some_and(|known| known.identity == identity) {
-                    self.handle_steward_message(ctx, view, from, job, message);
+                    self.handle_coordinator_message(ctx, view, from, job, message);
                 }
             }
-            // These go to the worker first, or are answered at a bounded rate.
+            // Handled by the caller: these go to the worker first, or their responses are rate-limited.
             JobMessage::Run(..) | JobMessage::Over(..) | JobMessage::Ran(..) | JobMessage::Forgot => {}
-            JobMessage::Tell(job, first) => self.on_tell(ctx, from, &job, first),
+            JobMessage::Tell(job, first) => self.on_report_request(ctx, from, &job, first),
             JobMessage::Told(job, report) => {
-                self.on_namesake(ctx, view, from, &job, &report);
-                self.on_told(ctx, view, from, &job, report);
+                self.on_same_name_report(ctx, view, from, &job, &report);
+                self.on_source_report(ctx, view, from, &job, report);
             }
         }
     }
 
-    fn handle_steward_message(
+    fn handle_coordinator_message(
         &mut self,
         ctx: &mut Context,
         view: &View<'_>,
@@ -80,45 +84,52 @@ impl Jobs {
             StewardMessage::Promised(ballot, batches) => {
                 self.on_promised(ctx, view, from, &job, ballot, batches)
             }
-            StewardMessage::Leads(ballot, is_over) => self.on_leads(ctx, from, &job, ballot, is_over),
+            StewardMessage::Leads(ballot, is_over) => self.on_heartbeat(ctx, from, &job, ballot, is_over),
             StewardMessage::Outdated(ballot) => self.on_outdated(ctx, from, &job, ballot),
-            StewardMessage::Recall => self.on_recall(ctx, from, &job),
+            StewardMessage::Recall => self.on_recovery_request(ctx, from, &job),
             StewardMessage::Recalled(promised, batches, remembers) => {
-                self.on_recalled(ctx, from, &job, promised, batches, remembers);
+                self.on_recovery_response(ctx, from, &job, promised, batches, remembers);
             }
         }
     }
 
-    /// A word to another steward of a job that this node looks after.
-    fn to_steward(&self, job: &WorkloadName, message: StewardMessage) -> Option<JobMessage> {
-        let identity = self.stewarded.get(job)?.identity;
+    /// Wraps a message for another coordinator of a job. Returns `None` if this node does not coordinate the
+    /// job.
+    fn wrap_coordinator_message(&self, job: &WorkloadName, message: StewardMessage) -> Option<JobMessage> {
+        let identity = self.coordinated.get(job)?.identity;
         Some(JobMessage::Among(job.clone(), identity, message))
     }
 
-    fn send_steward(&mut self, ctx: &mut Context, to: NodeId, job: &WorkloadName, message: StewardMessage) {
-        if let Some(message) = self.to_steward(job, message) {
-            ctx.send(to, message);
-        }
-    }
-
-    /// The same, once what is being written is durable.
-    fn send_steward_after_commit(
+    fn send_to_coordinator(
         &mut self,
         ctx: &mut Context,
         to: NodeId,
         job: &WorkloadName,
         message: StewardMessage,
     ) {
-        if let Some(message) = self.to_steward(job, message) {
+        if let Some(message) = self.wrap_coordinator_message(job, message) {
+            ctx.send(to, message);
+        }
+    }
+
+    /// Sends a message to a coordinator of a job once the pending writes are durable.
+    fn send_to_coordinator_after_commit(
+        &mut self,
+        ctx: &mut Context,
+        to: NodeId,
+        job: &WorkloadName,
+        message: StewardMessage,
+    ) {
+        if let Some(message) = self.wrap_coordinator_message(job, message) {
             ctx.send_after_commit(to, message);
         }
     }
 
-    /// Once a second.
+    /// Runs the periodic work for all jobs. Called once per second.
     pub fn tick(&mut self, ctx: &mut Context, view: &View<'_>) {
         self.tick_submissions(ctx, view);
-        self.tick_stewards(ctx, view);
-        self.tick_leads(ctx, view);
+        self.tick_coordinators(ctx, view);
+        self.tick_leaders(ctx, view);
     }
 }
 

@@ -1,13 +1,13 @@
-//! Jobs that read what another one wrote: a batch waits for the one whose output it reads, or for
-//! all of them where a job has one task.
+//! Jobs that read the output of a source job. A batch waits for the matching batch of the source job, or for
+//! all of them if the reading job has one task.
 //!
-//! The steward that leads such a job asks those of the one before, as a client would, and goes by
-//! what most of them say. It hands a batch out with the blobs that its tasks read.
+//! The leader of the reading job queries the source job's coordinators as a client would, and accepts the
+//! result that a majority reports. It dispatches each batch with the blobs that its tasks read.
 
 use crate::context::Context;
 use crate::job::message::JobMessage;
-use crate::job::outcome::{Conclusion, JobReport, Receipt, concluded, shortened};
-use crate::job::source::is_too_much;
+use crate::job::outcome::{Conclusion, JobReport, Receipt, concluded, truncate_reason};
+use crate::job::source::exceeds_input_limit;
 use crate::job::ticket::{JobSpec, OUTPUTS_BYTES_MAX, Pack};
 use crate::jobs::Jobs;
 use crate::jobs::view::View;
@@ -15,54 +15,54 @@ use orbweave_model::{Mono, NodeId, WorkloadName};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Stewards of the job before are asked again after this.
+/// Interval between queries to the coordinators of the source job.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
-/// What a leading steward knows of the job before.
+/// The outputs of the source job, as known to the leader of the reading job.
 #[derive(Debug, Default)]
-pub(crate) struct Written {
-    asked: Option<Mono>,
-    /// What its stewards say.
+pub(crate) struct SourceOutputs {
+    last_request: Option<Mono>,
+    /// The latest report from each coordinator of the source job.
     reports: BTreeMap<NodeId, JobReport>,
-    /// Of each of its batches that is over, what it wrote, or why that is not there.
+    /// For each concluded batch of the source job, its output or the reason why there is none.
     batches: BTreeMap<u32, Result<Pack, String>>,
-    /// How its tasks go in batches, once that is known.
-    cut: Option<(u32, u32)>,
+    /// The task count and batch size of the source job, once known.
+    layout: Option<(u32, u32)>,
 }
 
-impl Written {
-    /// What a batch of `spec` reads; none while that is not written.
+impl SourceOutputs {
+    /// Returns the input of a batch of `spec`, or `None` if the source job has not written it yet.
     pub fn for_batch(&self, spec: &JobSpec, batch: u32) -> Option<Result<Vec<Pack>, String>> {
         match self.packs_for(spec, batch) {
-            Some(Ok(packs)) if is_too_much(&packs) => {
+            Some(Ok(packs)) if exceeds_input_limit(&packs) => {
                 let max = OUTPUTS_BYTES_MAX >> 30;
-                Some(Err(format!(
-                    "the job that it reads from wrote more than the {max} GiB that it may read"
-                )))
+                Some(Err(format!("the output of the source job exceeds the input limit of {max} GiB")))
             }
             packs => packs,
         }
     }
 
     fn packs_for(&self, spec: &JobSpec, batch: u32) -> Option<Result<Vec<Pack>, String>> {
-        let (tasks, size) = self.cut?;
+        let (tasks, size) = self.layout?;
         if spec.tasks == 1 {
             let all: Result<Vec<Pack>, String> = self.batches.values().cloned().collect();
             return (all.is_err() || self.batches.len() as u32 == tasks.div_ceil(size.max(1))).then_some(all);
         }
         if (tasks, size) != (spec.tasks, spec.lot) {
-            return Some(Err(format!("the job that it reads from has {tasks} tasks, in lots of {size}")));
+            return Some(Err(format!(
+                "the source job has {tasks} tasks in batches of {size}, which does not match this job"
+            )));
         }
         self.batches.get(&batch).cloned().map(|pack| pack.map(|pack| vec![pack]))
     }
 
-    /// The first batch of which nothing is known.
-    fn next(&self) -> u32 {
+    /// Returns the first batch of the source job whose result is unknown.
+    fn first_unknown_batch(&self) -> u32 {
         (0..).find(|batch| !self.batches.contains_key(batch)).unwrap_or(0)
     }
 
-    fn learn(&mut self, spec: &JobSpec, report: JobReport) {
-        self.cut = Some((spec.tasks, spec.lot));
+    fn add_report(&mut self, spec: &JobSpec, report: JobReport) {
+        self.layout = Some((spec.tasks, spec.lot));
         self.reports.insert(report.steward, report);
         let reports: Vec<JobReport> = self.reports.values().cloned().collect();
         for (batch, conclusion) in
@@ -77,42 +77,51 @@ fn output_of(conclusion: &Conclusion) -> Result<Pack, String> {
     match conclusion {
         Conclusion::Ran(receipt) => match Receipt::peek(receipt) {
             Some(receipt) if receipt.failed == 0 => Ok(receipt.output),
-            Some(receipt) => {
-                Err(format!("{} of the tasks that should write its input failed", receipt.failed))
-            }
-            None => Err("what it should read cannot be read".to_owned()),
+            Some(receipt) => Err(format!("{} of the tasks that produce its input failed", receipt.failed)),
+            None => Err("cannot read the job's input".to_owned()),
         },
-        Conclusion::Cancelled => Err("the job that it reads from was called off".to_owned()),
+        Conclusion::Cancelled => Err("the source job was cancelled".to_owned()),
         Conclusion::GivenUp(why) | Conclusion::NotRun(why) => {
-            Err(format!("the job that it reads from was given up: {why}"))
+            Err(format!("the source job was abandoned: {why}"))
         }
     }
 }
 
 impl Jobs {
-    /// Asks after the job that another one reads from.
-    pub(super) fn ask_source(&mut self, ctx: &mut Context, name: &WorkloadName) {
+    /// Queries the coordinators of a job's source job, if batches are waiting for input.
+    pub(super) fn query_source(&mut self, ctx: &mut Context, name: &WorkloadName) {
         let now = ctx.now.mono;
-        let Some((lead, spec)) = self.lead(name) else { return };
-        let Some(source) = spec.source.as_ref().filter(|_| !lead.waiting.is_empty()) else { return };
-        if lead.written.asked.is_some_and(|asked| asked + RETRY_AFTER > now) {
+        let Some((leadership, spec)) = self.leadership_mut(name) else { return };
+        let Some(source) = spec.source.as_ref().filter(|_| !leadership.awaiting_input.is_empty()) else {
+            return;
+        };
+        if leadership.source_outputs.last_request.is_some_and(|last_request| last_request + RETRY_AFTER > now)
+        {
             return;
         }
-        lead.written.asked = Some(now);
-        if lead.open.is_empty() {
-            lead.waits = Some(format!("it reads what {} writes, and that is not there yet", source.job));
+        leadership.source_outputs.last_request = Some(now);
+        if leadership.ready.is_empty() {
+            leadership.wait_reason = Some(format!("waiting for the output of job {}", source.job));
         }
-        let message = JobMessage::Tell(source.job.clone(), lead.written.next());
-        for steward in source.stewards.clone() {
-            ctx.send(steward, message.clone());
+        let message = JobMessage::Tell(source.job.clone(), leadership.source_outputs.first_unknown_batch());
+        for coordinator in source.stewards.clone() {
+            ctx.send(coordinator, message.clone());
         }
     }
 
-    /// Somebody asks what this node has on its disk of a job, from a batch on.
-    pub(super) fn on_tell(&mut self, ctx: &mut Context, from: NodeId, name: &WorkloadName, first: u32) {
-        if let Some(steward) = self.stewarded.get_mut(name).filter(|steward| !steward.is_durable) {
-            // It may still be forgotten: the asker is answered once the ticket is durable.
-            steward.asked_early.insert(from);
+    /// Handles a request for this node's persisted state of a job, starting at batch `first`.
+    pub(super) fn on_report_request(
+        &mut self,
+        ctx: &mut Context,
+        from: NodeId,
+        name: &WorkloadName,
+        first: u32,
+    ) {
+        if let Some(coordinator) =
+            self.coordinated.get_mut(name).filter(|coordinator| !coordinator.is_durable)
+        {
+            // The job could still be lost, so respond only once the ticket is durable.
+            coordinator.awaiting_report.insert(from);
             return;
         }
         for mut report in self.reports(ctx, Some(name)) {
@@ -122,8 +131,8 @@ impl Jobs {
         }
     }
 
-    /// A steward says what it has of a job that others read from.
-    pub(super) fn on_told(
+    /// Handles a coordinator's report on a job that may be the source of jobs led by this node.
+    pub(super) fn on_source_report(
         &mut self,
         ctx: &mut Context,
         view: &View<'_>,
@@ -135,38 +144,42 @@ impl Jobs {
             let source = spec.source.as_ref().filter(|of| of.job == *source && of.stewards.contains(&from));
             source.map(|source| source.identity)
         };
-        let led = self.stewarded.iter().filter(|(_, steward)| steward.lead.is_some());
+        let led = self.coordinated.iter().filter(|(_, coordinator)| coordinator.leadership.is_some());
         let readers: Vec<_> =
-            led.filter_map(|(name, steward)| Some((name.clone(), reads(&steward.spec)?))).collect();
+            led.filter_map(|(name, coordinator)| Some((name.clone(), reads(&coordinator.spec)?))).collect();
         if readers.is_empty() || report.steward != from {
             return;
         }
-        let Ok((_, ticket, spec)) = view.examine_ticket(ctx, &report.ticket) else { return };
+        let Ok((_, ticket, spec)) = view.verify_ticket(ctx, &report.ticket) else { return };
         let identity = spec.identity(&ticket.id().author);
         for (name, _) in readers.into_iter().filter(|(_, wanted)| *wanted == identity) {
-            let Some((lead, _)) = self.lead(&name) else { continue };
-            lead.written.learn(&spec, report.clone());
-            self.open_what_is_written(ctx, view, &name);
+            let Some((leadership, _)) = self.leadership_mut(&name) else { continue };
+            leadership.source_outputs.add_report(&spec, report.clone());
+            self.dispatch_ready_batches(ctx, view, &name);
         }
     }
 
-    /// Hands out the batches whose input is there, and gives those up that will have none.
-    fn open_what_is_written(&mut self, ctx: &mut Context, view: &View<'_>, name: &WorkloadName) {
-        let Some((lead, spec)) = self.lead(name).filter(|(lead, _)| lead.leads) else { return };
-        let mut hopeless = Vec::new();
-        for batch in lead.waiting.clone() {
-            match lead.written.for_batch(spec, batch) {
+    /// Dispatches the batches whose input is available, and concludes those whose input will never be.
+    fn dispatch_ready_batches(&mut self, ctx: &mut Context, view: &View<'_>, name: &WorkloadName) {
+        let Some((leadership, spec)) =
+            self.leadership_mut(name).filter(|(leadership, _)| leadership.is_elected)
+        else {
+            return;
+        };
+        let mut failed = Vec::new();
+        for batch in leadership.awaiting_input.clone() {
+            match leadership.source_outputs.for_batch(spec, batch) {
                 None => continue,
                 Some(Ok(_)) => {
-                    lead.open.insert(batch);
-                    lead.waits = None;
+                    leadership.ready.insert(batch);
+                    leadership.wait_reason = None;
                 }
-                Some(Err(why)) => hopeless.push((batch, why)),
+                Some(Err(why)) => failed.push((batch, why)),
             }
-            lead.waiting.remove(&batch);
+            leadership.awaiting_input.remove(&batch);
         }
-        for (batch, why) in hopeless {
-            self.propose(ctx, name, batch, Conclusion::NotRun(shortened(&why)));
+        for (batch, why) in failed {
+            self.propose(ctx, name, batch, Conclusion::NotRun(truncate_reason(&why)));
         }
         self.dispatch(ctx, view, name);
     }

@@ -1,9 +1,9 @@
-//! Jobs that people hand in here: accepted when most stewards have them.
+//! Job submission on this node. A job is accepted once a majority of its coordinators have it.
 //!
-//! Several may be handed in under one name at the same moment, at any nodes. One of them is accepted,
-//! and all callers are told so: whom a steward refuses because another job has the name asks for that
-//! one's ticket, and hands it in as well. Stewards are asked in their order, so that the first decides
-//! which job has the name, and not each of them another one.
+//! Several jobs may be submitted concurrently under one name, on any nodes. One of them is accepted, and all
+//! callers receive success: if a coordinator refuses because another job has the name, the submitter requests
+//! that job's ticket and submits it too. Coordinators are contacted in order, so that the first one decides
+//! which job gets the name, instead of each choosing a different one.
 
 use crate::common::Quorum;
 use crate::context::Context;
@@ -19,25 +19,26 @@ use orbweave_state::record::Record;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// Stewards that do not answer are asked again after this, and the next one too.
+/// Delay after which unresponsive coordinators are contacted again, together with the next one in order.
 const RETRY_AFTER: Duration = Duration::from_secs(2);
-/// A steward that refuses a job for another one, and does not say which, is passed over after this.
-const RIVAL_TIMEOUT: Duration = Duration::from_secs(10);
-/// A submission that most stewards have not accepted by then fails.
+/// Time after which a coordinator is skipped if it reports a name conflict but does not send the conflicting
+/// ticket.
+const NAME_CONFLICT_TIMEOUT: Duration = Duration::from_secs(10);
+/// Time after which a submission fails unless a majority of the coordinators has accepted it.
 const SUBMISSION_TIMEOUT: Duration = Duration::from_secs(120);
-/// Tickets of one name that are followed at once: each steward has one at a time.
+/// Maximum number of tickets that one submission tracks. Each coordinator has one ticket per name at a time.
 const TICKETS_MAX: usize = 8;
 
-/// A ticket that is handed in, and what its stewards say.
+/// A submitted ticket, with the responses of its coordinators.
 #[derive(Debug)]
 struct Ticket {
     bytes: ByteVec,
     digest: Hash,
-    stewards: Vec<NodeId>,
-    /// So many of them were asked, from the first on.
-    asked: usize,
-    taken: BTreeSet<NodeId>,
-    refused: BTreeMap<NodeId, String>,
+    coordinators: Vec<NodeId>,
+    /// Number of coordinators contacted so far, in order.
+    contacted: usize,
+    accepted_by: BTreeSet<NodeId>,
+    refusals: BTreeMap<NodeId, String>,
 }
 
 impl Ticket {
@@ -45,50 +46,52 @@ impl Ticket {
         Self {
             bytes: ticket.bytes().to_vec().into(),
             digest: ticket.digest(),
-            stewards: spec.stewards.clone(),
-            asked: 0,
-            taken: BTreeSet::new(),
-            refused: BTreeMap::new(),
+            coordinators: spec.stewards.clone(),
+            contacted: 0,
+            accepted_by: BTreeSet::new(),
+            refusals: BTreeMap::new(),
         }
     }
 
     fn majority(&self) -> usize {
-        Quorum(&self.stewards).size()
+        Quorum(&self.coordinators).size()
     }
 
-    /// Those that do not have it.
-    fn lacking(&self) -> impl Iterator<Item = NodeId> {
-        self.stewards.iter().copied().filter(|steward| !self.taken.contains(steward))
+    /// Returns the coordinators that have not accepted the ticket.
+    fn pending_coordinators(&self) -> impl Iterator<Item = NodeId> {
+        self.coordinators.iter().copied().filter(|coordinator| !self.accepted_by.contains(coordinator))
     }
 
-    /// Whether one of those that were asked has not answered.
-    fn is_unanswered(&self) -> bool {
-        let answered = |node: &NodeId| self.taken.contains(node) || self.refused.contains_key(node);
-        !self.stewards[..self.asked].iter().all(answered)
+    /// Returns whether a contacted coordinator has not responded.
+    fn awaits_response(&self) -> bool {
+        let has_responded =
+            |node: &NodeId| self.accepted_by.contains(node) || self.refusals.contains_key(node);
+        !self.coordinators[..self.contacted].iter().all(has_responded)
     }
 }
 
-/// A job that is on its way to its stewards.
+/// A job submission that is waiting for a majority of the coordinators.
 #[derive(Debug)]
 pub(crate) struct Submission {
     name: WorkloadName,
-    /// The caller's own, and those of other jobs that stewards have under its name.
+    /// The caller's ticket, followed by those of other jobs that coordinators have under the same name.
     tickets: Vec<Ticket>,
-    /// Whether another job of the name will do: not where this one is called off.
-    follows: bool,
-    since: Mono,
-    asked: Mono,
+    /// Whether acceptance of another job with the same name also counts as success. False for a cancellation.
+    accepts_other_job: bool,
+    started_at: Mono,
+    last_request: Mono,
     /// The component and inputs, which the coordinators fetch from this node.
     pub blobs: Vec<Hash>,
 }
 
 impl Jobs {
-    /// A person hands in a job.
+    /// Submits a job ticket on behalf of a user. The command `id` gets its reply once the job is accepted or
+    /// refused.
     pub fn submit(&mut self, ctx: &mut Context, view: &View<'_>, id: CommandId, bytes: &[u8]) {
-        let examined = view.examine_ticket(ctx, bytes);
+        let examined = view.verify_ticket(ctx, bytes);
         let examined = examined.and_then(|(name, ticket, spec)| {
-            view.may_begin_jobs(ctx, &ticket)?;
-            Ok((name, view.release_of(ctx, &spec)?, spec, ticket))
+            view.authorize_submission(ctx, &ticket)?;
+            Ok((name, view.verify_release(ctx, &spec)?, spec, ticket))
         });
         let (name, release, spec, ticket) = match examined {
             Ok(examined) => examined,
@@ -96,31 +99,35 @@ impl Jobs {
         };
         let now = ctx.now.mono;
         let tickets = vec![Ticket::new(&ticket, &spec)];
-        let follows = !spec.cancelled;
+        let accepts_other_job = !spec.cancelled;
         let inputs = spec.inputs.iter().map(|pack| pack.hash);
         let blobs: Vec<Hash> = std::iter::once(release.statement().blake3).chain(inputs).collect();
         blobs.iter().for_each(|hash| ctx.share(*hash, true));
-        self.submissions.insert(id, Submission { name, tickets, follows, since: now, asked: now, blobs });
-        let is_alive = |steward: &NodeId| view.others.state(*steward) == MemberState::Alive;
-        let first = spec.stewards.iter().position(is_alive).filter(|_| follows);
-        self.ask_stewards(ctx, id, 0, first.map_or(spec.stewards.len(), |first| first + 1));
+        self.submissions.insert(
+            id,
+            Submission { name, tickets, accepts_other_job, started_at: now, last_request: now, blobs },
+        );
+        let is_alive = |coordinator: &NodeId| view.mesh.state(*coordinator) == MemberState::Alive;
+        let first = spec.stewards.iter().position(is_alive).filter(|_| accepts_other_job);
+        self.send_ticket(ctx, id, 0, first.map_or(spec.stewards.len(), |first| first + 1));
     }
 
-    /// Asks those of the first so many stewards of a ticket that do not have it.
-    fn ask_stewards(&mut self, ctx: &mut Context, id: CommandId, nth: usize, count: usize) {
+    /// Sends ticket number `nth` to those of its first `count` coordinators that have not accepted it.
+    fn send_ticket(&mut self, ctx: &mut Context, id: CommandId, nth: usize, count: usize) {
         let submission = self.submissions.get_mut(&id);
         let Some(ticket) = submission.and_then(|submission| submission.tickets.get_mut(nth)) else { return };
-        ticket.asked = count.clamp(ticket.asked, ticket.stewards.len());
+        ticket.contacted = count.clamp(ticket.contacted, ticket.coordinators.len());
         let message = JobMessage::Take(ticket.bytes.clone());
-        let asked = &ticket.stewards[..ticket.asked];
-        let lacking: Vec<NodeId> = ticket.lacking().filter(|steward| asked.contains(steward)).collect();
-        for steward in lacking {
-            ctx.send(steward, message.clone());
+        let contacted = &ticket.coordinators[..ticket.contacted];
+        let lacking: Vec<NodeId> =
+            ticket.pending_coordinators().filter(|coordinator| contacted.contains(coordinator)).collect();
+        for coordinator in lacking {
+            ctx.send(coordinator, message.clone());
         }
     }
 
-    /// What a steward says of a job that was handed over to it.
-    pub(super) fn on_taken(
+    /// Handles a coordinator's acceptance or refusal of a ticket.
+    pub(super) fn on_admit_response(
         &mut self,
         ctx: &mut Context,
         view: &View<'_>,
@@ -134,11 +141,11 @@ impl Jobs {
         }
         let of_name = self.submissions.iter().filter(|(_, submission)| submission.name == *name);
         for id in of_name.map(|(id, _)| *id).collect::<Vec<_>>() {
-            self.on_steward_answer(ctx, id, from, digest, refused.clone());
+            self.update_submission(ctx, id, from, digest, refused.clone());
         }
     }
 
-    fn on_steward_answer(
+    fn update_submission(
         &mut self,
         ctx: &mut Context,
         id: CommandId,
@@ -147,50 +154,52 @@ impl Jobs {
         refused: Option<String>,
     ) {
         let Some(submission) = self.submissions.get_mut(&id) else { return };
-        let (follows, is_alone) = (submission.follows, submission.tickets.len() == 1);
-        let is_meant = |ticket: &Ticket| ticket.digest == digest && ticket.stewards.contains(&from);
-        let Some(nth) = submission.tickets.iter().position(is_meant) else { return };
+        let (accepts_other_job, is_alone) = (submission.accepts_other_job, submission.tickets.len() == 1);
+        let matches_response =
+            |ticket: &Ticket| ticket.digest == digest && ticket.coordinators.contains(&from);
+        let Some(nth) = submission.tickets.iter().position(matches_response) else { return };
         let ticket = &mut submission.tickets[nth];
         let Some(why) = refused else {
-            ticket.refused.remove(&from);
-            ticket.taken.insert(from);
-            if ticket.taken.len() >= ticket.majority() {
+            ticket.refusals.remove(&from);
+            ticket.accepted_by.insert(from);
+            if ticket.accepted_by.len() >= ticket.majority() {
                 self.submissions.remove(&id);
                 return ctx.reply(id, Ok(()));
             }
-            // It has the name with the first that takes it: the others may all be asked.
-            let all = ticket.stewards.len();
-            if ticket.asked < all {
-                self.ask_stewards(ctx, id, nth, all);
+            // The first acceptance secures the name, so all other coordinators can be contacted now.
+            let all = ticket.coordinators.len();
+            if ticket.contacted < all {
+                self.send_ticket(ctx, id, nth, all);
             }
             return;
         };
-        let is_name_taken = follows && is_name_taken(&why);
-        ticket.refused.insert(from, why.clone());
+        let is_name_taken = accepts_other_job && is_name_taken(&why);
+        ticket.refusals.insert(from, why.clone());
         if is_name_taken {
             let name = submission.name.clone();
-            // The ticket alone: none of its batches.
+            // Request only the ticket, without any batches.
             return ctx.send(from, JobMessage::Tell(name, u32::MAX));
         }
         if nth > 0 || !is_alone {
             return;
         }
-        let asked = ticket.asked;
-        if ticket.stewards.len() - ticket.refused.len() < ticket.majority() {
+        let contacted = ticket.contacted;
+        if ticket.coordinators.len() - ticket.refusals.len() < ticket.majority() {
             self.submissions.remove(&id);
             ctx.reply(id, Err(why));
-        } else if asked < ticket.stewards.len() {
-            self.ask_stewards(ctx, id, nth, asked + 1);
+        } else if contacted < ticket.coordinators.len() {
+            self.send_ticket(ctx, id, nth, contacted + 1);
         }
     }
 
-    /// Whether somebody waits here for the job of a name, whichever that is.
+    /// Returns whether a local submission is waiting for any job with this name to be accepted.
     pub(super) fn awaits_job(&self, name: &WorkloadName) -> bool {
-        self.submissions.values().any(|submission| submission.follows && submission.name == *name)
+        self.submissions.values().any(|submission| submission.accepts_other_job && submission.name == *name)
     }
 
-    /// A steward has this job under a name under which others were handed in here.
-    pub(super) fn follow_job(
+    /// Adds a ticket that a coordinator reported to the local submissions of the same name, and submits it
+    /// too.
+    pub(super) fn adopt_conflicting_ticket(
         &mut self,
         ctx: &mut Context,
         name: &WorkloadName,
@@ -202,49 +211,56 @@ impl Jobs {
         for (id, submission) in &mut self.submissions {
             let tickets = &mut submission.tickets;
             let is_known = tickets.len() >= TICKETS_MAX || tickets.iter().any(|known| known.digest == digest);
-            if submission.name == *name && submission.follows && !is_known {
+            if submission.name == *name && submission.accepts_other_job && !is_known {
                 learned.push((*id, tickets.len()));
                 tickets.push(Ticket::new(ticket, spec));
             }
         }
         for (id, nth) in learned {
-            self.ask_stewards(ctx, id, nth, spec.stewards.len());
+            self.send_ticket(ctx, id, nth, spec.stewards.len());
         }
     }
 
     pub(super) fn tick_submissions(&mut self, ctx: &mut Context, view: &View<'_>) {
         let now = ctx.now.mono;
-        let due = self.submissions.iter().filter(|(_, submission)| now >= submission.asked + RETRY_AFTER);
+        let due =
+            self.submissions.iter().filter(|(_, submission)| now >= submission.last_request + RETRY_AFTER);
         for id in due.map(|(id, _)| *id).collect::<Vec<_>>() {
             let Some(submission) = self.submissions.get_mut(&id) else { continue };
-            if now >= submission.since + SUBMISSION_TIMEOUT {
-                self.give_submission_up(ctx, view, id);
+            if now >= submission.started_at + SUBMISSION_TIMEOUT {
+                self.time_out_submission(ctx, view, id);
                 continue;
             }
-            submission.asked = now;
-            let is_unnamed = submission.tickets.len() == 1 && now >= submission.since + RIVAL_TIMEOUT;
+            submission.last_request = now;
+            let conflict_timed_out =
+                submission.tickets.len() == 1 && now >= submission.started_at + NAME_CONFLICT_TIMEOUT;
             let mut counts = Vec::new();
             for ticket in &mut submission.tickets {
-                let next = usize::from(is_unnamed || ticket.is_unanswered());
-                counts.push(ticket.asked + next);
-                // That another job has the name may change, and who said so may be gone.
-                ticket.refused.retain(|_, why| !is_name_taken(why));
+                let next = usize::from(conflict_timed_out || ticket.awaits_response());
+                counts.push(ticket.contacted + next);
+                // Retry after a name conflict: it may be resolved, or the coordinator that reported it may be
+                // gone.
+                ticket.refusals.retain(|_, why| !is_name_taken(why));
             }
             for (nth, count) in counts.into_iter().enumerate() {
-                self.ask_stewards(ctx, id, nth, count);
+                self.send_ticket(ctx, id, nth, count);
             }
         }
     }
 
-    /// Most stewards do not have the job, and whoever handed it in has waited long enough.
-    fn give_submission_up(&mut self, ctx: &mut Context, view: &View<'_>, id: CommandId) {
+    /// Fails a submission that no majority of the coordinators accepted before the timeout.
+    fn time_out_submission(&mut self, ctx: &mut Context, view: &View<'_>, id: CommandId) {
         let Some(submission) = self.submissions.remove(&id) else { return };
-        let Some(ticket) = submission.tickets.iter().max_by_key(|ticket| ticket.taken.len()) else { return };
-        let lacking: Vec<String> = ticket.lacking().map(|steward| view.others.name(steward)).collect();
+        let Some(ticket) = submission.tickets.iter().max_by_key(|ticket| ticket.accepted_by.len()) else {
+            return;
+        };
+        let lacking: Vec<String> =
+            ticket.pending_coordinators().map(|coordinator| view.mesh.name(coordinator)).collect();
         let why = format!(
-            "{} of its {} stewards have the job {} after {} s, and most must; it is not at: {}. It may run all the same: hand it in again under the same name, or cancel it",
-            ticket.taken.len(),
-            ticket.stewards.len(),
+            "only {} of {} coordinators have the job {} after {} s, and a majority is required; it is \
+             missing on: {}. It may still run: submit it again under the same name, or cancel it",
+            ticket.accepted_by.len(),
+            ticket.coordinators.len(),
             submission.name,
             SUBMISSION_TIMEOUT.as_secs(),
             lacking.join(", ")

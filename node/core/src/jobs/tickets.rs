@@ -1,8 +1,8 @@
-//! Whether a job's ticket is good, and its component.
+//! Validates job tickets and their releases.
 
 use crate::context::Context;
 use crate::job::ticket::JobSpec;
-use crate::jobs::steward::KEPT_FOR;
+use crate::jobs::coordinator::JOB_RETENTION;
 use crate::jobs::view::View;
 use orbweave_model::wire::WireError;
 use orbweave_model::{IdError, WorkloadName};
@@ -10,23 +10,23 @@ use orbweave_state::record::{Record, RecordError, RecordKind};
 use orbweave_trust::{Release, ReleaseError, Roles};
 use std::sync::Arc;
 
-/// A job's name, its ticket, and the specification in it.
-type Examined = (WorkloadName, Record, Arc<JobSpec>);
+/// A job's name, its ticket, and the ticket's specification.
+type ParsedTicket = (WorkloadName, Record, Arc<JobSpec>);
 
 /// Why a job's ticket is refused.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum TicketError {
-    #[error("this is no job")]
+    #[error("the record is not a job ticket")]
     NotAJob,
-    #[error("the job {name} is not as it should be: {flaw}")]
+    #[error("the job {name} is invalid: {flaw}")]
     Invalid { name: WorkloadName, flaw: String },
-    #[error("its author has no right to run jobs here any more")]
+    #[error("its author is no longer authorized to run jobs in this mesh")]
     DelegationExpired,
-    #[error("its author has no right to run jobs here")]
+    #[error("its author is not authorized to run jobs in this mesh")]
     NotAnOperator,
-    #[error("the ticket names other stewards")]
+    #[error("the ticket does not name this node as a coordinator")]
     OtherCoordinators,
-    #[error("its time is long over")]
+    #[error("the job has expired: its deadline and retention time have passed")]
     Expired,
     #[error(transparent)]
     Record(#[from] RecordError),
@@ -39,8 +39,8 @@ pub(crate) enum TicketError {
 }
 
 impl View<'_> {
-    /// Reads a ticket, whose author must have been an operator.
-    pub fn examine_ticket(&self, ctx: &Context, bytes: &[u8]) -> Result<Examined, TicketError> {
+    /// Parses a ticket, and checks that its author is or was an operator.
+    pub fn verify_ticket(&self, ctx: &Context, bytes: &[u8]) -> Result<ParsedTicket, TicketError> {
         let examined = self.read_ticket(ctx, bytes)?;
         if self.authority.was_entrusted(&examined.1.id().author, Roles::OPERATE) {
             Ok(examined)
@@ -49,8 +49,8 @@ impl View<'_> {
         }
     }
 
-    /// Reads a ticket, whoever signed it.
-    pub(super) fn read_ticket(&self, ctx: &Context, bytes: &[u8]) -> Result<Examined, TicketError> {
+    /// Parses and validates a ticket, without checking its author's permissions.
+    pub(super) fn read_ticket(&self, ctx: &Context, bytes: &[u8]) -> Result<ParsedTicket, TicketError> {
         let ticket = Record::open(bytes, ctx.mesh, &*ctx.check)?;
         let id = ticket.id();
         if id.kind != RecordKind::JOB {
@@ -64,20 +64,20 @@ impl View<'_> {
         Ok((name, ticket, spec))
     }
 
-    /// The component of a job, which only verification makes.
-    pub(super) fn release_of(&self, ctx: &Context, spec: &JobSpec) -> Result<Release, TicketError> {
+    /// Verifies and returns the release of a job's component.
+    pub(super) fn verify_release(&self, ctx: &Context, spec: &JobSpec) -> Result<Release, TicketError> {
         Release::verify(&spec.release, self.authority, self.guard, ctx.wall(), &*ctx.check)
             .map_err(Into::into)
     }
 
-    /// Whether a ticket's author may hand in new jobs.
-    pub(super) fn may_begin_jobs(&self, ctx: &Context, ticket: &Record) -> Result<(), TicketError> {
+    /// Checks that a ticket's author is currently authorized to submit jobs.
+    pub(super) fn authorize_submission(&self, ctx: &Context, ticket: &Record) -> Result<(), TicketError> {
         let may = self.authority.may(&ticket.id().author, Roles::OPERATE, ctx.wall());
         if may { Ok(()) } else { Err(TicketError::DelegationExpired) }
     }
 
-    /// The component of a job that this node may begin to look after.
-    pub(super) fn acceptable(
+    /// Checks that this node may start to coordinate a job, and returns the job's verified release.
+    pub(super) fn check_admission(
         &self,
         ctx: &Context,
         ticket: &Record,
@@ -86,10 +86,10 @@ impl View<'_> {
         if !spec.stewards.contains(&ctx.me) {
             return Err(TicketError::OtherCoordinators);
         }
-        self.may_begin_jobs(ctx, ticket)?;
-        if spec.deadline + KEPT_FOR <= ctx.wall() {
+        self.authorize_submission(ctx, ticket)?;
+        if spec.deadline + JOB_RETENTION <= ctx.wall() {
             return Err(TicketError::Expired);
         }
-        self.release_of(ctx, spec)
+        self.verify_release(ctx, spec)
     }
 }

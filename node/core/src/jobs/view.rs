@@ -1,4 +1,4 @@
-//! What jobs ask of the rest of the node. They read it, and change nothing of it.
+//! The job subsystem's read-only view of the rest of the node.
 
 use crate::cordon::Service;
 use crate::node_info::NodeInfo;
@@ -8,40 +8,41 @@ use orbweave_trust::{Authority, RollbackGuard};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// The rest of the node at this moment.
+/// A read-only view of the current state of the rest of the node.
 pub(crate) struct View<'a> {
     pub authority: &'a Authority,
     pub guard: &'a RollbackGuard,
     /// This node's own labels.
     pub labels: &'a Labels,
     pub is_leaving: bool,
-    /// When this node was reminded of a life that its store forgot.
-    pub lost_at: Option<Wall>,
-    /// All nodes of this zone.
+    /// When a peer reported an incarnation that is missing from this node's store.
+    pub store_lost_at: Option<Wall>,
+    /// All nodes in this zone.
     pub nodes: &'a BTreeMap<NodeId, Arc<NodeInfo>>,
-    /// Its gateways, the leader first.
+    /// The gateways of this zone, leader first.
     pub gateways: &'a [NodeId],
     pub is_gateway: bool,
-    pub others: &'a dyn Others,
+    pub mesh: &'a dyn MeshQueries,
 }
 
-/// What is to be computed, and is mostly not asked for.
-pub(crate) trait Others {
+/// Queries about the mesh that are computed on demand, because they are rarely needed.
+pub(crate) trait MeshQueries {
     fn state(&self, node: NodeId) -> MemberState;
-    /// Whether a node is a place for work.
+    /// Returns whether a node is open, cordoned or drained.
     fn service(&self, node: NodeId) -> Service;
-    /// What a node said that it has free, if it said so lately.
-    fn free_at(&self, node: NodeId) -> Option<Resources>;
-    /// What this node has free, while jobs take so much.
-    fn free_here(&self, jobs: &Resources) -> Resources;
-    /// What batches left behind that this node ran, until their receipts are recorded.
-    fn outputs_here(&self) -> BTreeSet<Hash>;
-    /// A node's name for people.
+    /// Returns the free resources that a node reported, if the report is recent.
+    fn reported_free_capacity(&self, node: NodeId) -> Option<Resources>;
+    /// Returns this node's free resources, given the amount that jobs use.
+    fn local_free_capacity(&self, jobs: &Resources) -> Resources;
+    /// Returns the outputs of batches that this node ran, and whose receipts are not yet recorded.
+    fn local_outputs(&self) -> BTreeSet<Hash>;
+    /// Returns a node's display name.
     fn name(&self, node: NodeId) -> String;
-    /// Whether a node is of another zone.
+    /// Returns whether a node is in another zone.
     fn is_remote(&self, node: NodeId) -> bool;
-    /// Whether another zone has room for such a task.
-    fn has_remote_room(&self, requires: &Selector, need: &Resources) -> bool;
-    /// The gateways of such zones to which there is a link.
+    /// Returns whether another zone has capacity for a task with these requirements.
+    fn has_remote_capacity(&self, requires: &Selector, need: &Resources) -> bool;
+    /// Returns the connected gateways of the other zones that have capacity for a task with these
+    /// requirements.
     fn remote_gateways(&self, requires: &Selector, need: &Resources) -> Vec<NodeId>;
 }

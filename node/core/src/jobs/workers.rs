@@ -1,9 +1,9 @@
-//! Which nodes may run a job's batches, and may hand them out.
+//! Determines which nodes may run a job's batches, and which may dispatch them.
 
 use crate::context::Context;
 use crate::cordon::Service;
 use crate::job::ticket::JobSpec;
-use crate::jobs::steward::Steward;
+use crate::jobs::coordinator::JobCoordinator;
 use crate::jobs::view::View;
 use crate::node_info::NodeInfo;
 use orbweave_model::NodeId;
@@ -15,9 +15,13 @@ use orbweave_state::membership::MemberState;
 use std::sync::Arc;
 
 impl View<'_> {
-    /// Those of some nodes that are what a job asks of its workers.
-    pub(super) fn able(&self, steward: &Steward, nodes: Vec<(NodeId, &NodeInfo)>) -> Vec<NodeId> {
-        let Some(release) = &steward.release else { return Vec::new() };
+    /// Returns those of `nodes` that meet a job's requirements for workers.
+    pub(super) fn filter_eligible(
+        &self,
+        coordinator: &JobCoordinator,
+        nodes: Vec<(NodeId, &NodeInfo)>,
+    ) -> Vec<NodeId> {
+        let Some(release) = &coordinator.release else { return Vec::new() };
         let candidate =
             |(node, info): &(NodeId, &'_ NodeInfo)| (*node, info.denies.clone().unwrap_or_default());
         let denied: Vec<(NodeId, Vec<String>)> = nodes.iter().map(candidate).collect();
@@ -29,7 +33,7 @@ impl View<'_> {
                 ..Candidate::new(*node, &info.labels, info.capacity)
             })
             .collect();
-        let (policy, spec) = (Policy::default(), &steward.spec);
+        let (policy, spec) = (Policy::default(), &coordinator.spec);
         let need = Need {
             workload: "",
             slot: 0,
@@ -39,44 +43,54 @@ impl View<'_> {
             imports: &release.statement().imports,
         };
         let choice = Choice::new(need, &candidates);
-        let able = candidates.iter().filter(|candidate| choice.judge(candidate) == Verdict::Fits);
-        able.map(|candidate| candidate.node).collect()
+        let eligible = candidates.iter().filter(|candidate| choice.judge(candidate) == Verdict::Fits);
+        eligible.map(|candidate| candidate.node).collect()
     }
 
-    /// Whether a node is one to which a job's batches may have been handed.
+    /// Returns whether a job's batches may have been dispatched to this node.
     pub(super) fn may_work_for(&self, spec: &JobSpec, worker: NodeId) -> bool {
         let matches = |info: &Arc<NodeInfo>| spec.requires.matches(&info.labels);
-        // Gateways also sign for what other zones ran.
+        // Gateways also sign receipts for batches that ran in other zones.
         self.nodes.get(&worker).is_some_and(matches) || self.gateways.contains(&worker)
     }
 
-    /// Whether a node may ask this one to run batches of a job: its stewards may; and gateways, which
-    /// hand on what others gave them.
-    pub fn may_hand_out(&self, from: NodeId, spec: &JobSpec) -> bool {
-        spec.stewards.contains(&from) || self.gateways.contains(&from) || self.others.is_remote(from)
+    /// Returns whether `from` may dispatch a job's batches to this node. The job's coordinators may, and so
+    /// may gateways, which forward batches.
+    pub fn may_dispatch(&self, from: NodeId, spec: &JobSpec) -> bool {
+        spec.stewards.contains(&from) || self.gateways.contains(&from) || self.mesh.is_remote(from)
     }
 
-    /// Other nodes of this zone that may have room for a task. What a node has free only some hear;
-    /// where that is `known`, those alone count.
-    pub fn rooms_near(&self, ctx: &Context, spec: &JobSpec, known: bool) -> Vec<NodeId> {
-        let is_alive = |node| matches!(self.others.state(node), MemberState::Alive | MemberState::Suspect);
+    /// Returns the other nodes in this zone that may have capacity for a task. Only some nodes receive a
+    /// node's capacity reports; with `require_report`, nodes without a report are excluded.
+    pub fn local_nodes_with_capacity(
+        &self,
+        ctx: &Context,
+        spec: &JobSpec,
+        require_report: bool,
+    ) -> Vec<NodeId> {
+        let is_alive = |node| matches!(self.mesh.state(node), MemberState::Alive | MemberState::Suspect);
         let fits = |(node, info): &(&NodeId, &Arc<NodeInfo>)| {
-            let has_room = || self.others.free_at(**node).map_or(!known, |free| room(&free, &spec.need) > 0);
+            let has_capacity = || {
+                self.mesh
+                    .reported_free_capacity(**node)
+                    .map_or(!require_report, |free| room(&free, &spec.need) > 0)
+            };
             **node != ctx.me
                 && is_alive(**node)
                 && spec.requires.matches(&info.labels)
-                && self.others.service(**node) == Service::Open
-                && has_room()
+                && self.mesh.service(**node) == Service::Open
+                && has_capacity()
         };
         self.nodes.iter().filter(fits).map(|(node, _)| *node).collect()
     }
 
-    /// The gateways of this zone, for a job that only another zone can run.
+    /// Returns this zone's live gateways if another zone has capacity for the job. Used when no local node
+    /// can run it.
     pub fn gateways_for(&self, spec: &JobSpec) -> Vec<NodeId> {
-        if !self.others.has_remote_room(&spec.requires, &spec.need) {
+        if !self.mesh.has_remote_capacity(&spec.requires, &spec.need) {
             return Vec::new();
         }
-        let is_alive = |node: &NodeId| self.others.state(*node) == MemberState::Alive;
+        let is_alive = |node: &NodeId| self.mesh.state(*node) == MemberState::Alive;
         self.gateways.iter().copied().filter(is_alive).collect()
     }
 }

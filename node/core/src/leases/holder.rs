@@ -1,15 +1,15 @@
-//! This node as a holder of exclusive work: it runs a slot only while most of the voters lend
-//! it. The other side is [`super::voter`].
+//! The holder side of leases: a node runs a slot of exclusive work only while a majority of the voters grants
+//! it a lease. The other side is [`super::voter`].
 //!
-//! The holder counts a lease from when it asked, and a voter from when it agreed, for longer:
-//! so the holder's time is over first, whatever became of the answer. What a voter lent it lends
-//! until then; nothing is ever given back before, so that no message can come too late. A lease
-//! is renewed at each third of its time.
+//! The holder measures a lease from the time of its request. A voter measures a longer period from the time
+//! of its grant, so the lease expires on the holder first, however late the response arrives. A grant is
+//! never returned early, so delayed messages are harmless. A lease is renewed after each third of its
+//! duration.
 //!
-//! What is promised: while clocks drift by no more than [`DRIFT_MAX_PPM`] and no process stands
-//! still, no slot is run by two nodes at a time. One that stood still ends its instance when it
-//! wakes, and may have run some instructions before. The driver ends instances by
-//! [`Node::lent_until`](crate::Node::lent_until) as well, since this node may look late.
+//! The guarantee: as long as clocks drift by at most [`DRIFT_MAX_PPM`] and no process is paused, no slot runs
+//! on two nodes at a time. A paused process stops its instance when it resumes, and may execute a few
+//! instructions before then. The driver also stops instances at
+//! [`Node::lent_until`](crate::Node::lent_until), because the core may be polled late.
 //!
 //! [`DRIFT_MAX_PPM`]: crate::exclusive::DRIFT_MAX_PPM
 
@@ -18,7 +18,7 @@ use super::view::View;
 use super::voter::highest_ballot;
 use crate::common::Quorum;
 use crate::context::Context;
-use crate::exclusive::{Exclusive, Voter, lent_for};
+use crate::exclusive::{Exclusive, Voter, voter_lease_duration};
 use crate::io::Output;
 use crate::message::{LeaseAnswer, LeaseRequest, Message};
 use orbweave_model::plant::{self, Plant};
@@ -26,200 +26,212 @@ use orbweave_model::{Mono, NodeId, WorkloadName};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// While most voters do not agree, they are asked again after this.
+/// Interval between lease requests while no majority has granted the lease.
 const RETRY_AFTER: Duration = Duration::from_millis(500);
-/// Why a slot of exclusive work does not run.
-pub(crate) const NOT_LENT: &str = "most of its voters do not lend it to this node";
-/// Why it is for others to run.
-pub(crate) const OUT_OF_REACH: &str = "most of its voters are alive, and out of this node's reach";
-/// Requests of one lease of which the time is remembered.
-const ROUNDS: usize = 8;
+/// The reason reported while a slot of exclusive work has no lease.
+pub(crate) const REASON_NO_LEASE: &str = "this node has no lease from a majority of the voters";
+/// The reason reported when this node releases a slot because it cannot reach the voters.
+pub(crate) const REASON_VOTERS_UNREACHABLE: &str =
+    "a majority of the voters is alive, but unreachable from this node";
+/// Maximum number of requests per lease whose send time is kept.
+const TRACKED_REQUESTS_MAX: usize = 8;
 
-/// A grant, as its holder knows it.
+/// One voter's grant, as recorded by the holder.
 #[derive(Debug, Clone, Copy)]
-struct Lending {
-    /// When that was asked for.
-    since: Mono,
-    /// Under which ballot; 0 where a voter of the version before says none.
+struct ReceivedGrant {
+    /// When the granted request was sent.
+    requested_at: Mono,
+    /// The ballot of the grant, or 0 if the voter runs an older version that reports none.
     ballot: u64,
 }
 
-/// A slot that this node holds, or seeks, of exclusive work.
+/// The lease on a slot of exclusive work that this node holds or is requesting.
 #[derive(Debug, Default)]
 pub(crate) struct Lease {
-    /// Since when this node seeks it, and most voters are there.
-    sought: Mono,
+    /// The time since which this node has been requesting the lease while a majority of the voters was alive.
+    requesting_since: Mono,
     ballot: u64,
-    /// Requests, by number, and when each was sent.
+    /// The send time of each recent request, by round number.
     rounds: BTreeMap<u64, Mono>,
-    /// The last grant of each voter.
-    lent: BTreeMap<Voter, Lending>,
-    /// The highest ballot that each voter refuses, by its last answer; 0 where it agreed.
-    refuses: BTreeMap<NodeId, u64>,
-    /// Another node has some of the voters, and neither has most.
+    /// The latest grant from each voter.
+    grants: BTreeMap<Voter, ReceivedGrant>,
+    /// The highest ballot that each voter refuses, according to its latest response, or 0 if it granted the
+    /// lease.
+    refused_ballots: BTreeMap<NodeId, u64>,
+    /// Whether the vote is split: another node has some of the grants, and neither node has a majority.
     contested: bool,
     next_request: Mono,
-    until: Mono,
+    expires_at: Mono,
 }
 
 impl Lease {
-    /// When it wants to be looked at.
-    fn due(&self, now: Mono) -> Mono {
-        if self.until > now { self.next_request.min(self.until) } else { self.next_request }
+    /// Returns the time of the next request or the expiry, whichever comes first.
+    fn next_deadline(&self, now: Mono) -> Mono {
+        if self.expires_at > now { self.next_request.min(self.expires_at) } else { self.next_request }
     }
 
-    /// Since when most voters lend the slot.
-    fn since(&self, exclusive: &Exclusive) -> Option<Mono> {
-        let lend_since = |since: &Mono| {
-            exclusive.is_most(|voter| self.lent.get(&voter).is_some_and(|lending| lending.since >= *since))
+    /// Returns the start of the lease: the latest request time that a majority of the grants covers.
+    fn majority_granted_at(&self, exclusive: &Exclusive) -> Option<Mono> {
+        let has_majority_since = |since: &Mono| {
+            exclusive
+                .is_most(|voter| self.grants.get(&voter).is_some_and(|grant| grant.requested_at >= *since))
         };
-        self.lent.values().map(|lending| lending.since).filter(lend_since).max()
+        self.grants.values().map(|grant| grant.requested_at).filter(has_majority_since).max()
     }
 
-    /// The ballots under which voters lend it now.
+    /// Returns the ballot of each voter's unexpired grant.
     fn ballots(&self, exclusive: &Exclusive, now: Mono) -> BTreeMap<Voter, u64> {
-        let lends = |lending: &Lending| lending.ballot > 0 && lending.since + exclusive.lease() > now;
-        let lent = self.lent.iter().filter(|(_, lending)| lends(lending));
-        lent.map(|(voter, lending)| (*voter, lending.ballot)).collect()
+        let is_valid =
+            |grant: &ReceivedGrant| grant.ballot > 0 && grant.requested_at + exclusive.lease() > now;
+        let valid_grants = self.grants.iter().filter(|(_, grant)| is_valid(grant));
+        valid_grants.map(|(voter, grant)| (*voter, grant.ballot)).collect()
     }
 
-    /// The ballot under which most voters lend it.
-    fn ballot_of_most(&self, exclusive: &Exclusive, now: Mono) -> Option<u64> {
+    /// Returns the ballot under which a majority of the voters grants the lease.
+    fn majority_ballot(&self, exclusive: &Exclusive, now: Mono) -> Option<u64> {
         let ballots = self.ballots(exclusive, now);
-        let is_most = |ballot: &u64| exclusive.is_most(|voter| ballots.get(&voter) == Some(ballot));
-        ballots.values().copied().filter(is_most).max()
+        let has_majority = |ballot: &u64| exclusive.is_most(|voter| ballots.get(&voter) == Some(ballot));
+        ballots.values().copied().filter(has_majority).max()
     }
 
-    /// Most voters lend it, and say under which ballots, and these differ: several nodes sought it.
-    fn is_of_many_ballots(&self, exclusive: &Exclusive, now: Mono) -> bool {
+    /// Returns whether a majority grants the lease, but not under one ballot. This happens after several
+    /// nodes competed for it.
+    fn has_mixed_ballots(&self, exclusive: &Exclusive, now: Mono) -> bool {
         let ballots = self.ballots(exclusive, now);
         exclusive.is_most(|voter| ballots.contains_key(&voter))
-            && self.ballot_of_most(exclusive, now).is_none()
+            && self.majority_ballot(exclusive, now).is_none()
     }
 
-    /// Voters to ask: the current ones, and the next ones too until most of these grant it.
+    /// Returns the voters to send requests to. During a change of voters these are both the old and the new
+    /// voters, until a majority of the new ones grants the lease.
     fn voters(&self, exclusive: &Exclusive, now: Mono) -> BTreeSet<NodeId> {
-        if self.is_lent_by_last(exclusive, now) {
+        if self.is_granted_by_newest_voters(exclusive, now) {
             exclusive.lenders().iter().copied().collect()
         } else {
             exclusive.all()
         }
     }
 
-    /// Whether most of those lend it that lend in the end.
-    fn is_lent_by_last(&self, exclusive: &Exclusive, now: Mono) -> bool {
-        let (change, lenders) = (exclusive.change(), exclusive.lenders());
-        Quorum(lenders).is_most(|voter| {
-            let lending = self.lent.get(&(change, *voter));
-            lending.is_some_and(|lending| lending.since + exclusive.lease() > now)
+    /// Returns whether a majority of the newest voter set grants the lease.
+    fn is_granted_by_newest_voters(&self, exclusive: &Exclusive, now: Mono) -> bool {
+        let (change, newest_voters) = (exclusive.change(), exclusive.lenders());
+        Quorum(newest_voters).has_majority(|voter| {
+            let grant = self.grants.get(&(change, *voter));
+            grant.is_some_and(|grant| grant.requested_at + exclusive.lease() > now)
         })
     }
 }
 
 impl Leases {
-    /// Whether a slot that this node holds may run now. One of exclusive work may while most
-    /// voters lend it; if they do not, they are asked.
+    /// Returns whether a local slot may run now. A slot of exclusive work needs a valid lease; if it has
+    /// none, this starts requesting one.
     pub fn may_run(&mut self, ctx: &Context, view: &View<'_>, key: &(WorkloadName, u32)) -> bool {
         if self.exclusive(&key.0).is_none() {
             return true;
         }
         let now = ctx.now.mono;
         if !self.held.contains_key(key) {
-            let ballot = self.ballot_by_votes(view, key).saturating_add(1);
-            self.held
-                .insert(key.clone(), Lease { sought: now, ballot, next_request: now, ..Lease::default() });
+            let ballot = self.highest_recorded_ballot(view, key).saturating_add(1);
+            self.held.insert(
+                key.clone(),
+                Lease { requesting_since: now, ballot, next_request: now, ..Lease::default() },
+            );
         }
-        self.held.get(key).is_some_and(|lease| lease.until > now)
+        self.held.get(key).is_some_and(|lease| lease.expires_at > now)
     }
 
-    /// The ballot under which most voters lend a slot to this node now.
+    /// Returns the ballot under which a majority of the voters currently grants a slot to this node.
     pub(super) fn ballot_of(&self, ctx: &Context, key: &(WorkloadName, u32)) -> Option<u64> {
-        let lease = self.held.get(key).filter(|lease| lease.until > ctx.now.mono)?;
-        lease.ballot_of_most(self.exclusive(&key.0)?, ctx.now.mono)
+        let lease = self.held.get(key).filter(|lease| lease.expires_at > ctx.now.mono)?;
+        lease.majority_ballot(self.exclusive(&key.0)?, ctx.now.mono)
     }
 
-    /// Until when each slot is lent to this node.
-    pub fn until(&self) -> impl Iterator<Item = (&(WorkloadName, u32), Mono)> {
-        self.held.iter().map(|(key, lease)| (key, lease.until))
+    /// Returns the expiry time of each slot's lease.
+    pub fn lease_expiries(&self) -> impl Iterator<Item = (&(WorkloadName, u32), Mono)> {
+        self.held.iter().map(|(key, lease)| (key, lease.expires_at))
     }
 
-    /// This life's generation is durable: leases may be asked for.
-    pub fn begin(&mut self, ctx: &Context) {
-        if !std::mem::replace(&mut self.is_born, true) {
+    /// Enables lease requests, once the generation of this incarnation is durable.
+    pub fn on_generation_durable(&mut self, ctx: &Context) {
+        if !std::mem::replace(&mut self.is_generation_durable, true) {
             let now = ctx.now.mono;
             self.held.values_mut().for_each(|lease| lease.next_request = now);
         }
     }
 
-    /// When leases want to be looked at.
-    pub fn due(&self, ctx: &Context) -> Option<Mono> {
-        self.held.values().map(|lease| lease.due(ctx.now.mono)).min()
+    /// Returns the earliest time at which a lease expires or a request is due.
+    pub fn next_lease_deadline(&self, ctx: &Context) -> Option<Mono> {
+        self.held.values().map(|lease| lease.next_deadline(ctx.now.mono)).min()
     }
 
-    /// Whether the lease of a slot is over, and whether a request is due. None where none is sought.
-    pub fn state(&self, ctx: &Context, key: &(WorkloadName, u32)) -> Option<(bool, bool)> {
+    /// Returns whether a slot's lease has expired, and whether a request is due. Returns `None` if this node
+    /// neither holds nor requests the lease.
+    pub fn lease_state(&self, ctx: &Context, key: &(WorkloadName, u32)) -> Option<(bool, bool)> {
         let now = ctx.now.mono;
-        self.held.get(key).map(|lease| (lease.until <= now, lease.next_request <= now))
+        self.held.get(key).map(|lease| (lease.expires_at <= now, lease.next_request <= now))
     }
 
-    /// This node does not hold the slot any more.
-    pub fn give_up(&mut self, key: &(WorkloadName, u32)) {
+    /// Stops tracking and renewing the lease of a slot that this node has released.
+    pub fn drop_lease(&mut self, key: &(WorkloadName, u32)) {
         self.held.remove(key);
     }
 
-    /// The voters of a workload change: the leases on it are requested from the next ones soon.
+    /// Schedules an early renewal of a workload's leases, so that its new voters grant them soon after a
+    /// change.
     pub(super) fn renew_soon(&mut self, ctx: &Context, name: &WorkloadName) {
         let now = ctx.now.mono;
         let Some(exclusive) = self.exclusive(name).cloned() else { return };
         for (_, lease) in self.held.range_mut((name.clone(), 0)..=(name.clone(), u32::MAX)) {
-            if lease.until > now && !lease.is_lent_by_last(&exclusive, now) {
+            if lease.expires_at > now && !lease.is_granted_by_newest_voters(&exclusive, now) {
                 lease.next_request = lease.next_request.min(now + RETRY_AFTER);
             }
         }
     }
 
-    /// The voters that the holder of a slot asks, for the lease and for its data.
+    /// Returns the voters that a slot's holder contacts, for both the lease and the data.
     pub(super) fn voters_of(&self, ctx: &Context, key: &(WorkloadName, u32)) -> BTreeSet<NodeId> {
         let lease = self.held.get(key).zip(self.exclusive(&key.0));
         lease.map(|(lease, exclusive)| lease.voters(exclusive, ctx.now.mono)).unwrap_or_default()
     }
 
-    /// One more request to all voters.
-    pub fn request(&mut self, ctx: &mut Context, view: &View<'_>, key: &(WorkloadName, u32)) {
+    /// Sends the next lease request for a slot to all voters.
+    pub fn request_lease(&mut self, ctx: &mut Context, view: &View<'_>, key: &(WorkloadName, u32)) {
         let now = ctx.now.mono;
         let Some(exclusive) = self.exclusive(&key.0).cloned() else { return };
         let jitter = ctx.jitter(Duration::ZERO, exclusive.lease());
-        let is_born = self.is_born;
+        let is_generation_durable = self.is_generation_durable;
         let Some(lease) = self.held.get_mut(key) else { return };
-        if !is_born {
-            // The next life might go by the same generation, and number what it writes alike.
+        if !is_generation_durable {
+            // After a crash, the next incarnation could reuse this generation, and with it the numbers of its
+            // writes.
             lease.next_request = now + RETRY_AFTER;
             return;
         }
         if std::mem::take(&mut lease.contested) {
-            // The grants of both are over by then, and one of them asks first.
-            lease.next_request = now + lent_for(exclusive.lease()) + jitter;
+            // Wait until the grants of both nodes have expired. The jitter lets one of them request first.
+            lease.next_request = now + voter_lease_duration(exclusive.lease()) + jitter;
             return;
         }
         let voters = exclusive.lenders().len();
-        let refused = highest_ballot(lease.refuses.values().copied(), voters);
+        let refused = highest_ballot(lease.refused_ballots.values().copied(), voters);
         lease.ballot = lease.ballot.max(refused.saturating_add(1));
-        // A voter that granted it under a lower ballot takes this one, and its replica accepts writes again.
-        lease.ballot = lease.ballot.max(lease.ballot_of_most(&exclusive, now).unwrap_or(0));
-        if lease.is_of_many_ballots(&exclusive, now) {
-            // One above all: its data wants most voters under the same.
+        // A voter that granted a lower ballot adopts this one, and its replica accepts writes again.
+        lease.ballot = lease.ballot.max(lease.majority_ballot(&exclusive, now).unwrap_or(0));
+        if lease.has_mixed_ballots(&exclusive, now) {
+            // Choose a ballot above all granted ones: the slot store needs a majority under a single ballot.
             let ballots = lease.ballots(&exclusive, now);
             lease.ballot = lease.ballot.max(highest_ballot(ballots.into_values(), voters).saturating_add(1));
         }
-        // Answers to a life before, or to an earlier lease of the slot, are none to this one.
-        self.rounds += 1;
-        let round = (view.generation << 32).saturating_add(self.rounds);
+        // Use a unique round number, so that responses to an earlier incarnation or an earlier lease are
+        // ignored.
+        self.request_count += 1;
+        let round = (view.generation << 32).saturating_add(self.request_count);
         lease.rounds.insert(round, now);
-        if lease.rounds.len() > ROUNDS {
+        if lease.rounds.len() > TRACKED_REQUESTS_MAX {
             lease.rounds.pop_first();
         }
-        // While voters change, those before take no writes any more.
-        let is_held = lease.until > now && lease.is_lent_by_last(&exclusive, now);
+        // Retry quickly during a change of voters, because the previous voters accept no more writes.
+        let is_held = lease.expires_at > now && lease.is_granted_by_newest_voters(&exclusive, now);
         lease.next_request = now + if is_held { exclusive.lease() / 3 } else { RETRY_AFTER };
         let voters = lease.voters(&exclusive, now);
         let (workload, slot) = key.clone();
@@ -234,19 +246,19 @@ impl Leases {
         }
     }
 
-    /// A voter's answer.
-    pub fn on_lease_answer(&mut self, ctx: &Context, from: NodeId, answer: LeaseAnswer) {
+    /// Handles a voter's response to a lease request.
+    pub fn on_lease_response(&mut self, ctx: &Context, from: NodeId, response: LeaseAnswer) {
         let now = ctx.now.mono;
-        let key = (answer.workload, answer.slot);
-        let voter = (answer.change.unwrap_or_default(), from);
+        let key = (response.workload, response.slot);
+        let voter = (response.change.unwrap_or_default(), from);
         let Some(exclusive) = self.exclusive(&key.0).filter(|e| e.has(voter)).cloned() else { return };
         let Some(lease) = self.held.get_mut(&key) else { return };
-        let Some(mut sent) = lease.rounds.get(&answer.round).copied() else { return };
-        let could_run = lease.until > now;
-        if let Some(refusal) = answer.refused {
-            lease.refuses.insert(from, refusal.highest);
+        let Some(mut sent) = lease.rounds.get(&response.round).copied() else { return };
+        let could_run = lease.expires_at > now;
+        if let Some(refusal) = response.refused {
+            lease.refused_ballots.insert(from, refusal.highest);
             let wait = Duration::from_millis(refusal.wait_ms);
-            let has_some = lease.lent.values().any(|lending| lending.since + exclusive.lease() > now);
+            let has_some = lease.grants.values().any(|grant| grant.requested_at + exclusive.lease() > now);
             if !could_run && has_some {
                 lease.contested |= wait > exclusive.lease() / 2;
             } else if !could_run && wait > RETRY_AFTER {
@@ -257,39 +269,47 @@ impl Leases {
         if plant::on(Plant::LeaseFromTheAnswer) {
             sent = now;
         }
-        lease.refuses.insert(from, 0);
-        // A voter of the version before says no ballot, and keeps no data.
-        let ballot = answer.ballot.unwrap_or(0);
-        let before = lease.lent.get(&voter).map_or(sent, |lending| lending.since);
-        lease.lent.insert(voter, Lending { since: sent.max(before), ballot });
-        lease.lent.retain(|voter, _| exclusive.has(*voter));
-        let Some(since) = lease.since(&exclusive) else { return };
-        lease.until = since + exclusive.lease();
-        if lease.until > now {
+        lease.refused_ballots.insert(from, 0);
+        // A voter that runs an older version reports no ballot and keeps no data.
+        let ballot = response.ballot.unwrap_or(0);
+        let before = lease.grants.get(&voter).map_or(sent, |grant| grant.requested_at);
+        lease.grants.insert(voter, ReceivedGrant { requested_at: sent.max(before), ballot });
+        lease.grants.retain(|voter, _| exclusive.has(*voter));
+        let Some(since) = lease.majority_granted_at(&exclusive) else { return };
+        lease.expires_at = since + exclusive.lease();
+        if lease.expires_at > now {
             lease.contested = false;
             let soon =
-                if lease.is_of_many_ballots(&exclusive, now) { now } else { since + exclusive.lease() / 3 };
+                if lease.has_mixed_ballots(&exclusive, now) { now } else { since + exclusive.lease() / 3 };
             let next = soon.max(now + RETRY_AFTER);
             lease.next_request = lease.next_request.min(next);
             if !could_run {
-                self.gained.insert(key.0);
+                self.acquired.insert(key.0);
             }
         }
     }
 
-    /// Whether a slot is for others to seek: most of its voters are alive, and have not lent it to this
-    /// node for three leases. So its links to them are broken, or somebody else has it.
-    pub fn is_out_of_reach(&mut self, ctx: &Context, view: &View<'_>, key: &(WorkloadName, u32)) -> bool {
+    /// Returns whether this node should release a slot to other nodes: a majority of the voters is alive, but
+    /// has not granted it the lease for three lease periods. Either the links to the voters are broken, or
+    /// another node has the lease.
+    pub fn is_lease_unobtainable(
+        &mut self,
+        ctx: &Context,
+        view: &View<'_>,
+        key: &(WorkloadName, u32),
+    ) -> bool {
         let now = ctx.now.mono;
         let Some(exclusive) = self.exclusive(&key.0) else { return false };
-        let patience = 3 * lent_for(exclusive.lease());
-        let are_there = exclusive.is_most(|(_, voter)| voter == ctx.me || view.others.is_alive(voter));
+        let timeout = 3 * voter_lease_duration(exclusive.lease());
+        let is_majority_alive =
+            exclusive.is_most(|(_, voter)| voter == ctx.me || view.queries.is_alive(voter));
         let Some(lease) = self.held.get_mut(key) else { return false };
-        // In self-doubt this node takes silent nodes for alive.
-        if !are_there || view.others.in_self_doubt() {
-            lease.sought = now;
+        // In self-doubt, this node treats silent nodes as alive, so their liveness cannot be trusted.
+        if !is_majority_alive || view.queries.in_self_doubt() {
+            lease.requesting_since = now;
         }
-        let is_time = now >= lease.until.max(lease.sought).max(view.watched_since) + patience;
-        is_time && view.others.might_run(&key.0)
+        let has_timed_out =
+            now >= lease.expires_at.max(lease.requesting_since).max(view.watched_since) + timeout;
+        has_timed_out && view.queries.can_run_elsewhere(&key.0)
     }
 }

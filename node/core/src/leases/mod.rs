@@ -1,102 +1,103 @@
-//! Exclusive work: each of its slots runs on one node at a time, by a [lease](holder) from most of its
-//! [voters](voter). These may be [followed by others](succession).
+//! Exclusive work: each slot runs on at most one node at a time, under a [lease](holder) from a majority of
+//! the workload's [voters](voter). The voters can be [replaced](succession).
 //!
-//! The way of a lease: the agent has a slot to run, the holder asks the voters, each writes its grant down,
-//! and the [`Context`] sends it once it is durable. When most have granted, the agent starts the slot; it
-//! stops it when the lease is over.
+//! When the agent has a slot to run, the holder requests a lease from the voters. Each voter persists its
+//! grant, and the [`Context`] sends the grant once it is durable. The agent starts the slot when a majority
+//! has granted the lease, and stops it when the lease expires.
 //!
-//! Its data is in a replicated key-value store, one a slot, with a [replica](replica) on each voter.
-//! The [holder](store) of the slot alone reads and writes it, under the ballot of its lease, and a write
-//! is done when it is durable on most voters. A voter listens only to the node to which it granted the
-//! slot last, and only under that ballot: a write of a holder that was frozen, and lost the slot
-//! meanwhile, has no effect. A new holder first reads what most voters have and writes it back under its
-//! own ballot. Writes go one after the other, each with all that was asked for meanwhile.
+//! Each slot has a replicated key-value store, with a [replica](replica) on each voter. Only the slot's
+//! [holder](store) reads and writes it, under the ballot of its lease, and a write completes when it is
+//! durable on a majority. A voter accepts requests only from the node to which it last granted the slot, and
+//! only under that ballot, so a write from a holder that was paused and lost the slot has no effect. A new
+//! holder first reads the data from a majority and writes it back under its own ballot. Writes are
+//! sequential, and each includes all changes requested since the previous one.
 
 mod holder;
-mod memory;
 mod replica;
+mod state_loss;
 mod store;
 mod stores;
 mod succession;
 pub(crate) mod view;
 mod voter;
 
-pub(crate) use holder::{NOT_LENT, OUT_OF_REACH};
-pub(crate) use memory::Loss;
-pub(crate) use stores::Tenure;
-pub(crate) use succession::{VoterChangeError, sealed_for, succeeded};
+pub(crate) use holder::{REASON_NO_LEASE, REASON_VOTERS_UNREACHABLE};
+pub(crate) use state_loss::StateLoss;
+pub(crate) use stores::VoterStatus;
+pub(crate) use succession::{VoterChangeError, effective_voters, sealed_successors};
 
 use crate::context::Context;
 use crate::exclusive::Exclusive;
 use crate::vault::message::{VaultMessage, Words};
-use memory::Memory;
 use orbweave_model::{Mono, NodeId, Wall, WorkloadName};
+use state_loss::StateLossTracker;
 use std::collections::{BTreeMap, BTreeSet};
 use view::View;
 
 type Slot = (WorkloadName, u32);
-/// A holder's ballot, and which of its openings of a store.
-type Opening = (u64, u64);
-/// Of messages without one.
-const NO_OPENING: Opening = (0, 0);
+/// Identifies one session of a holder with a slot store: the holder's ballot, and a number that increases
+/// each time it opens a store.
+type StoreSession = (u64, u64);
+/// The session value of messages that belong to no session.
+const NO_SESSION: StoreSession = (0, 0);
 
-/// What the voters of a workload do.
+/// The role of a workload's voters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Duty {
-    /// They lend so many slots of exclusive work.
-    Lend(u32),
-    /// They keep the stores that its replicas share, since this time.
-    Keep(Wall),
+pub(crate) enum VoterRole {
+    /// The voters grant leases on this many slots of exclusive work.
+    GrantLeases(u32),
+    /// The voters hold the workload's shared stores, which were created at this time.
+    HoldStores(Wall),
 }
 
-/// All that a node has to do with exclusive work, and with who votes on shared stores.
+/// A node's state for exclusive work, and for the voter sets of shared stores.
 pub(crate) struct Leases {
-    /// Workloads with voters: these, after all changes, and what they do.
-    work: BTreeMap<WorkloadName, (Exclusive, Duty)>,
-    /// Leases that this node has or seeks.
+    /// For each workload that has voters: the voters after all changes, and their role.
+    voter_sets: BTreeMap<WorkloadName, (Exclusive, VoterRole)>,
+    /// Leases that this node holds or is requesting.
     held: BTreeMap<Slot, holder::Lease>,
-    /// Requests for leases in this life.
-    rounds: u64,
-    /// Whether this life's generation is durable.
-    is_born: bool,
-    /// Workloads of which this node got a lease, until the node takes them.
-    gained: BTreeSet<WorkloadName>,
-    /// Leases that it granted as a voter.
+    /// Number of lease requests that this process has sent.
+    request_count: u64,
+    /// Whether the generation of this incarnation is durable.
+    is_generation_durable: bool,
+    /// Workloads for which this node acquired a lease since the last call to `take_acquired`.
+    acquired: BTreeSet<WorkloadName>,
+    /// Leases that this node granted as a voter.
     granted: BTreeMap<Slot, voter::Grant>,
-    /// The set of voters with which it grants those of each workload.
+    /// For each workload, the voter set in which this node grants leases.
     terms: BTreeMap<WorkloadName, succession::Term>,
-    /// Workloads of which the voters are being changed, as far as that concerns this node.
+    /// The voter changes in progress that involve this node, by workload.
     successions: BTreeMap<WorkloadName, succession::Succession>,
-    memory: Memory,
+    memory: StateLossTracker,
     /// The data of slots that this node holds.
     stores: BTreeMap<Slot, store::Store>,
-    /// How often this life of the node opened one.
-    openings: u64,
-    /// The data that it keeps as a voter.
+    /// Number of times that this process has opened a slot store.
+    session_count: u64,
+    /// The slot store replicas that this node keeps as a voter.
     replicas: BTreeMap<Slot, replica::Replica>,
 }
 
 impl Leases {
-    pub fn new(now: Mono, loss: Option<Loss>) -> Self {
+    pub fn new(now: Mono, loss: Option<StateLoss>) -> Self {
         Self {
-            work: BTreeMap::new(),
+            voter_sets: BTreeMap::new(),
             held: BTreeMap::new(),
-            rounds: 0,
-            is_born: false,
-            gained: BTreeSet::new(),
+            request_count: 0,
+            is_generation_durable: false,
+            acquired: BTreeSet::new(),
             granted: BTreeMap::new(),
             terms: BTreeMap::new(),
             successions: BTreeMap::new(),
-            memory: Memory::new(now, loss),
+            memory: StateLossTracker::new(now, loss),
             stores: BTreeMap::new(),
-            openings: 0,
+            session_count: 0,
             replicas: BTreeMap::new(),
         }
     }
 
-    /// Workloads of which a slot may run here from now on.
-    pub fn take_gained(&mut self) -> BTreeSet<WorkloadName> {
-        std::mem::take(&mut self.gained)
+    /// Returns and clears the workloads for which this node has newly acquired a lease.
+    pub fn take_acquired(&mut self) -> BTreeSet<WorkloadName> {
+        std::mem::take(&mut self.acquired)
     }
 
     pub fn handle_message(
@@ -106,24 +107,24 @@ impl Leases {
         from: NodeId,
         message: VaultMessage,
     ) {
-        let VaultMessage { workload, slot, ballot, opening, words, change } = message;
+        let VaultMessage { workload, slot, ballot, opening, words: body, change } = message;
         let (key, opening) = ((workload, slot), (ballot, opening));
-        match words {
+        match body {
             Words::Open | Words::Replace(_) | Words::Change(..) => {
-                self.on_holder_words(ctx, from, &key, opening, words);
+                self.on_holder_request(ctx, from, &key, opening, body);
             }
             Words::Opened(_) | Words::Durable(_) | Words::Behind | Words::Fenced => {
-                self.on_replica_words(ctx, (change.unwrap_or_default(), from), &key, opening, words);
+                self.on_replica_response(ctx, (change.unwrap_or_default(), from), &key, opening, body);
             }
-            Words::Inherit => self.on_inherit(ctx, from, &key),
-            Words::Inherited(copy) => self.on_inherited(ctx, view, from, &key, copy),
+            Words::Inherit => self.on_inherit_request(ctx, from, &key),
+            Words::Inherited(copy) => self.on_inherit_response(ctx, view, from, &key, copy),
         }
     }
 }
 
-fn message(key: &Slot, opening: Opening, words: Words) -> VaultMessage {
+fn message(key: &Slot, opening: StoreSession, body: Words) -> VaultMessage {
     let ((workload, slot), (ballot, opening)) = (key.clone(), opening);
-    VaultMessage { workload, slot, ballot, opening, words, change: None }
+    VaultMessage { workload, slot, ballot, opening, words: body, change: None }
 }
 
 #[cfg(test)]

@@ -1,8 +1,8 @@
-//! This node as a replica of data: a voter of exclusive work. It keeps its copy when other voters
-//! follow.
+//! The replica of a slot store that each voter of exclusive work keeps. A voter retains its replica when
+//! other voters succeed it.
 
 use super::Leases;
-use super::{Opening, Slot, message};
+use super::{Slot, StoreSession, message};
 use crate::context::Context;
 use crate::entry::Entry;
 use crate::io::Write;
@@ -13,14 +13,14 @@ use orbweave_model::plant::{self, Plant};
 use orbweave_model::{NodeId, wire};
 use std::collections::BTreeMap;
 
-/// One replica.
+/// A voter's copy of one slot's data.
 #[derive(Debug, Clone, Default)]
 pub struct Replica {
     version: Version,
     entries: BTreeMap<String, ByteVec>,
 }
 
-/// Whether a store may hold as much.
+/// Returns whether these entries, given as key and value size, are within the limits of a slot store.
 pub(super) fn fits<'a>(entries: impl Iterator<Item = (&'a String, usize)>) -> bool {
     let (mut keys, mut bytes) = (0_usize, 0_usize);
     for (key, value) in entries {
@@ -34,7 +34,7 @@ pub(super) fn fits<'a>(entries: impl Iterator<Item = (&'a String, usize)>) -> bo
 }
 
 impl Replica {
-    fn copy(&self) -> Copy {
+    fn snapshot(&self) -> Copy {
         let entries = self.entries.iter().map(|(key, value)| (key.clone(), value.clone()));
         Copy { version: self.version, entries: entries.collect() }
     }
@@ -45,86 +45,94 @@ impl Replica {
 }
 
 impl Leases {
-    /// A request of the holder of a slot, or of a node that takes itself for it.
-    pub(super) fn on_holder_words(
+    /// Handles a slot store request from the slot's holder, or from a node that assumes it is the holder.
+    pub(super) fn on_holder_request(
         &mut self,
         ctx: &mut Context,
         from: NodeId,
         key: &Slot,
-        opening: Opening,
-        words: Words,
+        session: StoreSession,
+        body: Words,
     ) {
-        if !self.exclusive(&key.0).is_some_and(|exclusive| self.lends(ctx.me, &key.0, exclusive)) {
+        if !self.exclusive(&key.0).is_some_and(|exclusive| self.is_active_voter(ctx.me, &key.0, exclusive)) {
             return;
         }
-        // A holder by the grants of other voters asks again once it has this one's too.
-        let Some((holder, ballot)) = self.granted_to(key).filter(|(_, ballot)| *ballot >= opening.0) else {
+        // Ignore a holder that only other voters have granted the lease. It retries once it has this voter's
+        // grant too.
+        let Some((holder, ballot)) = self.granted_to(key).filter(|(_, ballot)| *ballot >= session.0) else {
             return;
         };
-        let may_write = (holder, ballot) == (from, opening.0) || plant::on(Plant::FenceUnchecked);
+        let may_write = (holder, ballot) == (from, session.0) || plant::on(Plant::FenceUnchecked);
         if !may_write {
-            return ctx.send(from, self.replica_message(key, opening, Words::Fenced));
+            return ctx.send(from, self.replica_message(key, session, Words::Fenced));
         }
-        if matches!(words, Words::Open) && !self.remembers(ctx, key) {
+        if matches!(body, Words::Open) && !self.is_replica_complete(ctx, key) {
             return;
         }
         let replica = self.replicas.entry(key.clone()).or_default();
-        if (replica.version.0, replica.version.1) > opening && !plant::on(Plant::FenceUnchecked) {
-            // Of an opening that the holder has given up.
+        if (replica.version.0, replica.version.1) > session && !plant::on(Plant::FenceUnchecked) {
+            // The request belongs to a session that the holder has abandoned.
             return;
         }
-        match words {
-            // As if it were away: its copy is brought up to date once it can write.
-            Words::Replace(_) | Words::Change(..) if !ctx.disk.writes() => {}
+        match body {
+            // Behave as if unreachable: the replica is brought up to date once the disk is writable.
+            Words::Replace(_) | Words::Change(..) if !ctx.disk.is_writable() => {}
             Words::Open => {
-                let opened = Words::Opened(replica.copy());
-                ctx.send(from, self.replica_message(key, opening, opened));
+                let opened = Words::Opened(replica.snapshot());
+                ctx.send(from, self.replica_message(key, session, opened));
             }
-            Words::Replace(copy) => self.replace_replica(ctx, from, key, opening, copy),
-            Words::Change(number, changes) => self.change_replica(ctx, from, key, opening, number, changes),
+            Words::Replace(copy) => self.replace_replica(ctx, from, key, session, copy),
+            Words::Change(number, changes) => self.change_replica(ctx, from, key, session, number, changes),
             _ => {}
         }
     }
 
-    fn replace_replica(&mut self, ctx: &mut Context, from: NodeId, key: &Slot, opening: Opening, copy: Copy) {
+    fn replace_replica(
+        &mut self,
+        ctx: &mut Context,
+        from: NodeId,
+        key: &Slot,
+        session: StoreSession,
+        copy: Copy,
+    ) {
         let Some(replica) = self.replicas.get_mut(key) else { return };
         let (ballot, number, written) = copy.version;
         let new = Replica { version: copy.version, entries: copy.entries.into_iter().collect() };
-        if (ballot, number) != opening || !new.fits() {
+        if (ballot, number) != session || !new.fits() {
             return;
         }
         if new.version > replica.version {
             self.replace_all(ctx, key, new);
         }
         self.on_copied(ctx, key);
-        self.keep_head(ctx, key);
-        ctx.send_after_commit(from, self.replica_message(key, opening, Words::Durable(written)));
+        self.persist_head(ctx, key);
+        ctx.send_after_commit(from, self.replica_message(key, session, Words::Durable(written)));
     }
 
-    /// Replaces all entries. The version is written with the head.
+    /// Replaces all entries of a replica. The version is persisted separately, by `persist_head`.
     fn replace_all(&mut self, ctx: &mut Context, key: &Slot, new: Replica) {
         let replica = self.replicas.entry(key.clone()).or_default();
         let before = std::mem::replace(replica, new);
         let gone = before.entries.keys().filter(|name| !replica.entries.contains_key(*name));
         let gone: Vec<Write> = gone.map(|name| Write::DropEntry { key: value_key(key, name) }).collect();
         let changed = replica.entries.iter().filter(|(name, value)| before.entries.get(*name) != Some(value));
-        let changed: Vec<Write> = changed.map(|(name, value)| put(key, name, value)).collect();
+        let changed: Vec<Write> = changed.map(|(name, value)| put_value_write(key, name, value)).collect();
         gone.into_iter().chain(changed).for_each(|write| ctx.write(write));
     }
 
-    /// This node's replica, to be sent.
-    pub(super) fn replica_copy(&self, key: &Slot) -> Copy {
-        self.replicas.get(key).map(Replica::copy).unwrap_or_default()
+    /// Returns a snapshot of this node's replica, for sending.
+    pub(super) fn replica_snapshot(&self, key: &Slot) -> Copy {
+        self.replicas.get(key).map(Replica::snapshot).unwrap_or_default()
     }
 
-    /// Takes over another replica where that is newer. False where it is out of bounds.
-    pub(super) fn replace_older(&mut self, ctx: &mut Context, key: &Slot, copy: Copy) -> bool {
+    /// Replaces the local replica with `copy` if that is newer. Returns `false` if `copy` exceeds the limits.
+    pub(super) fn replace_if_newer(&mut self, ctx: &mut Context, key: &Slot, copy: Copy) -> bool {
         let new = Replica { version: copy.version, entries: copy.entries.into_iter().collect() };
         let fits = new.fits();
         if fits && self.replicas.get(key).map_or(Version::default(), |replica| replica.version) < new.version
         {
             self.replace_all(ctx, key, new);
-            self.keep_head(ctx, key);
+            self.persist_head(ctx, key);
         }
         fits
     }
@@ -134,27 +142,27 @@ impl Leases {
         ctx: &mut Context,
         from: NodeId,
         key: &Slot,
-        opening: Opening,
+        session: StoreSession,
         number: u64,
         changes: Changes,
     ) {
         let Some(replica) = self.replicas.get_mut(key) else { return };
-        if plant::on(Plant::FenceUnchecked) && (replica.version.0, replica.version.1) != opening {
-            // As if a write told nothing of who writes.
-            replica.version = (opening.0, opening.1, number.saturating_sub(1));
+        if plant::on(Plant::FenceUnchecked) && (replica.version.0, replica.version.1) != session {
+            // Injected defect: accept the write regardless of its sender.
+            replica.version = (session.0, session.1, number.saturating_sub(1));
         }
         let next = replica.version.2.saturating_add(1);
-        if (replica.version.0, replica.version.1) != opening || number > next {
-            return ctx.send(from, self.replica_message(key, opening, Words::Behind));
+        if (replica.version.0, replica.version.1) != session || number > next {
+            return ctx.send(from, self.replica_message(key, session, Words::Behind));
         }
         if number == next {
             let mut new =
-                Replica { version: (opening.0, opening.1, number), entries: replica.entries.clone() };
+                Replica { version: (session.0, session.1, number), entries: replica.entries.clone() };
             let mut writes = Vec::new();
             for (name, value) in changes {
                 match value {
                     Some(value) => {
-                        writes.push(put(key, &name, &value));
+                        writes.push(put_value_write(key, &name, &value));
                         new.entries.insert(name, value);
                     }
                     None => {
@@ -169,23 +177,23 @@ impl Leases {
             *replica = new;
             writes.into_iter().for_each(|write| ctx.write(write));
         }
-        self.keep_head(ctx, key);
-        ctx.send_after_commit(from, self.replica_message(key, opening, Words::Durable(number)));
+        self.persist_head(ctx, key);
+        ctx.send_after_commit(from, self.replica_message(key, session, Words::Durable(number)));
     }
 
-    /// A message of this node as a voter.
-    fn replica_message(&self, key: &Slot, opening: Opening, words: Words) -> VaultMessage {
-        VaultMessage { change: Some(self.change_of(&key.0)), ..message(key, opening, words) }
+    /// Builds a message from this node as a voter, tagged with its voter set.
+    fn replica_message(&self, key: &Slot, session: StoreSession, body: Words) -> VaultMessage {
+        VaultMessage { change: Some(self.joined_change(&key.0)), ..message(key, session, body) }
     }
 
-    fn keep_head(&mut self, ctx: &mut Context, key: &Slot) {
+    fn persist_head(&mut self, ctx: &mut Context, key: &Slot) {
         let Some(replica) = self.replicas.get(key) else { return };
         let head = VaultEntry::Head(key.0.clone(), key.1, replica.version);
         let value = wire::encode(&Entry::Vault(head));
         ctx.write(Write::PutEntry { key: format!("vault {}/{}", key.0, key.1).into_bytes(), value });
     }
 
-    /// One entry of a replica that this node's disk gave back.
+    /// Restores one persisted entry of a replica.
     pub fn restore_replica(&mut self, entry: VaultEntry) {
         match entry {
             VaultEntry::Head(name, slot, version) => {
@@ -202,7 +210,7 @@ fn value_key(slot: &Slot, name: &str) -> Vec<u8> {
     format!("vault {}/{} {name}", slot.0, slot.1).into_bytes()
 }
 
-fn put(slot: &Slot, name: &str, value: &ByteVec) -> Write {
+fn put_value_write(slot: &Slot, name: &str, value: &ByteVec) -> Write {
     let entry = VaultEntry::Value(slot.0.clone(), slot.1, name.to_owned(), value.clone());
     Write::PutEntry { key: value_key(slot, name), value: wire::encode(&Entry::Vault(entry)) }
 }

@@ -1,9 +1,9 @@
-//! This node as the holder of a slot: the only one that reads and writes its data.
+//! The holder's side of a slot store. Only the node that holds a slot reads and writes the slot's data.
 
 use super::Leases;
 use super::replica::fits;
 use super::view::View;
-use super::{Opening, Slot, message};
+use super::{Slot, StoreSession, message};
 use crate::context::Context;
 use crate::exclusive::{Exclusive, Voter};
 use crate::io::{CommandId, Output};
@@ -13,126 +13,137 @@ use orbweave_model::Mono;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-/// Replicas that do not answer are asked again after this.
+/// Delay before a request is resent to replicas that have not responded.
 const RETRY_AFTER: Duration = Duration::from_millis(500);
-/// Operations that wait for one store; the next one is refused.
-const WAITING_MAX: usize = 4_096;
-/// Bytes of changes that go in one write, beyond the first one.
+/// Maximum number of queued operations per store. Further operations are rejected.
+const QUEUED_OPERATIONS_MAX: usize = 4_096;
+/// Size in bytes at which no further operations are added to a write. The first operation is always included.
 const WRITE_BYTES_MAX: usize = 128 * 1024;
 
-/// Why an operation was not done.
+/// Error for an operation that was not applied because this node does not hold the slot.
 #[derive(Debug, thiserror::Error)]
 enum OperationError {
-    #[error("its node does not hold it any more")]
+    #[error("this node no longer holds the slot")]
     NotHeld,
     /// The only case in which the operation may have been applied.
-    #[error("its node lost it before most of its voters answered: it may have been written")]
+    #[error("this node lost the slot before a quorum of voters responded: the write may have been applied")]
     Indeterminate,
-    #[error("the store has no room for it: 4,096 keys of 256 bytes, 512 KiB in all")]
+    #[error("the store's limits would be exceeded: 4,096 keys of up to 256 bytes, 512 KiB in total")]
     Full,
-    #[error("too much is asked for at once")]
+    #[error("too many keys or bytes requested in one operation")]
     ReadTooLarge,
-    #[error("{key} is no number that this can be added to")]
+    #[error("cannot increment {key}: its value is not an unsigned integer, or the result would overflow")]
     NotANumber { key: String },
-    #[error("too many operations wait for it")]
+    #[error("too many operations are queued for the store")]
     Overloaded,
 }
 
-/// How far a store is open.
+/// Progress of opening a slot store.
 #[derive(Debug)]
-enum Stage {
-    /// Copies by the replicas that answered.
+enum OpenStage {
+    /// Reading the data from the replicas. Holds the copies received so far.
     Reading(BTreeMap<Voter, Copy>),
-    /// The newest copy is written back.
-    Replacing,
+    /// Writing the newest copy back to the replicas.
+    WritingBack,
     Open,
 }
 
-/// A write that is on its way.
+/// A write that a quorum has not acknowledged yet.
 #[derive(Debug, Default)]
-struct Writing {
-    number: u64,
+struct PendingWrite {
+    sequence: u64,
     changes: Changes,
-    answers: Vec<(CommandId, Outcome)>,
+    outcomes: Vec<(CommandId, Outcome)>,
 }
 
-/// The data of a slot that this node holds.
+/// The store of a slot that this node holds.
 #[derive(Debug)]
 pub(crate) struct Store {
-    opening: Opening,
-    stage: Stage,
+    opening: StoreSession,
+    stage: OpenStage,
     entries: BTreeMap<String, Vec<u8>>,
-    /// The last write that is done.
-    number: u64,
-    writing: Option<Writing>,
-    /// Replicas that have the write that is on its way, or the copy.
-    durable: BTreeSet<Voter>,
-    /// Replicas that listen to another holder, or ballot.
-    fenced: BTreeSet<Voter>,
-    waiting: VecDeque<(CommandId, Operation)>,
-    asked: Mono,
-    /// The write that was on its way when this node came to hold the slot under another ballot.
-    carried: Option<(Opening, Writing)>,
-    /// What was there when the store was opened.
-    found: Version,
+    /// Sequence number of the last committed write.
+    committed_sequence: u64,
+    pending_write: Option<PendingWrite>,
+    /// Replicas that have persisted the pending write, or the copy that is being written back.
+    acked_by: BTreeSet<Voter>,
+    /// Replicas that rejected this holder because they follow another holder or ballot.
+    fenced_by: BTreeSet<Voter>,
+    queued: VecDeque<(CommandId, Operation)>,
+    last_request_at: Mono,
+    /// The write that was pending when the store was reopened under another ballot.
+    interrupted_write: Option<(StoreSession, PendingWrite)>,
+    /// Version of the data when the store was opened.
+    version_at_open: Version,
 }
 
 impl Store {
-    fn new(opening: Opening, now: Mono) -> Self {
+    fn new(opening: StoreSession, now: Mono) -> Self {
         Self {
             opening,
-            stage: Stage::Reading(BTreeMap::new()),
+            stage: OpenStage::Reading(BTreeMap::new()),
             entries: BTreeMap::new(),
-            number: 0,
-            writing: None,
-            durable: BTreeSet::new(),
-            fenced: BTreeSet::new(),
-            waiting: VecDeque::new(),
-            asked: now,
-            carried: None,
-            found: Version::default(),
+            committed_sequence: 0,
+            pending_write: None,
+            acked_by: BTreeSet::new(),
+            fenced_by: BTreeSet::new(),
+            queued: VecDeque::new(),
+            last_request_at: now,
+            interrupted_write: None,
+            version_at_open: Version::default(),
         }
     }
 
-    /// Whether it waits for its replicas.
+    /// Returns whether the store is waiting for responses from its replicas.
     fn is_busy(&self) -> bool {
-        self.writing.is_some() || !matches!(self.stage, Stage::Open)
+        self.pending_write.is_some() || !matches!(self.stage, OpenStage::Open)
     }
 
-    /// What became of the write that was on its way, now that all that is there is known: it is
-    /// part of that; or it goes on from where it began, and nobody else can have it any more; or it
-    /// cannot be told.
-    fn carry_on(
+    /// Resolves a write that was interrupted by reopening the store, and returns the results of its
+    /// operations.
+    ///
+    /// If the recovered data includes the write, it succeeded. If the data ends just before the write, no
+    /// other node can have it, so it is retried and no results are returned yet. Otherwise its outcome is
+    /// indeterminate.
+    fn resolve_interrupted_write(
         &mut self,
-        (opening, writing): (Opening, Writing),
+        (opening, writing): (StoreSession, PendingWrite),
     ) -> Vec<(CommandId, Result<Outcome, OperationError>)> {
-        let Writing { number, changes, answers } = writing;
-        let is_same = (self.found.0, self.found.1) == opening;
-        if is_same && self.found.2.checked_add(1) == Some(number) {
-            self.durable.clear();
-            self.writing = Some(Writing { number: self.number.saturating_add(1), changes, answers });
+        let PendingWrite { sequence: number, changes, outcomes: answers } = writing;
+        let is_same_opening = (self.version_at_open.0, self.version_at_open.1) == opening;
+        if is_same_opening && self.version_at_open.2.checked_add(1) == Some(number) {
+            self.acked_by.clear();
+            self.pending_write = Some(PendingWrite {
+                sequence: self.committed_sequence.saturating_add(1),
+                changes,
+                outcomes: answers,
+            });
             return Vec::new();
         }
-        let is_done = is_same && self.found.2 >= number;
+        let is_done = is_same_opening && self.version_at_open.2 >= number;
         let answer =
             |(id, outcome)| (id, if is_done { Ok(outcome) } else { Err(OperationError::Indeterminate) });
         answers.into_iter().map(answer).collect()
     }
 
-    fn copy(&self) -> Copy {
+    fn snapshot(&self) -> Copy {
         let entries = self.entries.iter().map(|(key, value)| (key.clone(), value.clone().into()));
-        Copy { version: (self.opening.0, self.opening.1, self.number), entries: entries.collect() }
+        Copy {
+            version: (self.opening.0, self.opening.1, self.committed_sequence),
+            entries: entries.collect(),
+        }
     }
 
-    /// What waits, as one write: each operation sees those before it.
-    fn next_write(&mut self, refused: &mut Vec<(CommandId, OperationError)>) -> Writing {
-        let mut writing = Writing { number: self.number.saturating_add(1), ..Writing::default() };
-        let mut draft = Draft { entries: &self.entries, changed: BTreeMap::new(), bytes: 0 };
+    /// Combines queued operations into one write. Each operation sees the effects of the earlier ones.
+    fn next_write(&mut self, refused: &mut Vec<(CommandId, OperationError)>) -> PendingWrite {
+        let mut writing =
+            PendingWrite { sequence: self.committed_sequence.saturating_add(1), ..PendingWrite::default() };
+        let mut draft = Overlay { entries: &self.entries, changed: BTreeMap::new(), bytes: 0 };
         while draft.bytes < WRITE_BYTES_MAX
-            && let Some((id, operation)) = self.waiting.pop_front()
+            && let Some((id, operation)) = self.queued.pop_front()
         {
-            match draft.take(operation) {
-                Ok(outcome) => writing.answers.push((id, outcome)),
+            match draft.execute(operation) {
+                Ok(outcome) => writing.outcomes.push((id, outcome)),
                 Err(why) => refused.push((id, why)),
             }
         }
@@ -151,21 +162,21 @@ impl Store {
     }
 }
 
-/// The data as it will be after some operations.
-struct Draft<'a> {
+/// The store's entries, overlaid with the changes of uncommitted operations.
+struct Overlay<'a> {
     entries: &'a BTreeMap<String, Vec<u8>>,
-    /// None for what is deleted.
+    /// New values by key. `None` marks a deleted key.
     changed: BTreeMap<String, Option<Vec<u8>>>,
-    /// Of all answers and changes.
+    /// Total size of all results and changes.
     bytes: usize,
 }
 
-impl Draft<'_> {
+impl Overlay<'_> {
     fn get(&self, key: &str) -> Option<&Vec<u8>> {
         self.changed.get(key).map_or_else(|| self.entries.get(key), Option::as_ref)
     }
 
-    fn take(&mut self, operation: Operation) -> Result<Outcome, OperationError> {
+    fn execute(&mut self, operation: Operation) -> Result<Outcome, OperationError> {
         match operation {
             Operation::Get(keys) => {
                 let sizes = keys.iter().map(|key| self.get(key).map_or(0, Vec::len));
@@ -182,7 +193,7 @@ impl Draft<'_> {
             }
             Operation::Set(changes) => self.set(changes).map(|()| Outcome::Done),
             Operation::Add(key, delta) => {
-                let sum = number(self.get(&key)).and_then(|number| number.checked_add(delta));
+                let sum = parse_counter(self.get(&key)).and_then(|number| number.checked_add(delta));
                 let sum = sum.ok_or_else(|| OperationError::NotANumber { key: key.clone() })?;
                 self.set(vec![(key, Some(sum.to_string().into_bytes()))])?;
                 Ok(Outcome::Number(sum))
@@ -194,7 +205,7 @@ impl Draft<'_> {
         if changes.len() > KEYS_MAX || changes.iter().any(|(key, _)| key.len() > KEY_BYTES_MAX) {
             return Err(OperationError::Full);
         }
-        // What is not there need not be deleted.
+        // Skip deletions of keys that do not exist.
         let changes: Vec<_> =
             changes.into_iter().filter(|(key, value)| value.is_some() || self.get(key).is_some()).collect();
         let bytes = changes.iter().map(|(key, value)| key.len() + value.as_ref().map_or(0, Vec::len));
@@ -212,14 +223,14 @@ impl Draft<'_> {
     }
 }
 
-/// A number is stored as its digits; what is not there counts as 0.
-fn number(value: Option<&Vec<u8>>) -> Option<u64> {
+/// Parses a counter stored as decimal digits. A missing value counts as 0.
+fn parse_counter(value: Option<&Vec<u8>>) -> Option<u64> {
     value.map_or(Some(0), |digits| std::str::from_utf8(digits).ok()?.parse().ok())
 }
 
 impl Leases {
-    /// An instance asks something of its store.
-    pub fn operate(
+    /// Queues an instance's operation on the store of its slot. The result is emitted as an `Output::Vault`.
+    pub fn submit_operation(
         &mut self,
         ctx: &mut Context,
         view: &View<'_>,
@@ -228,35 +239,39 @@ impl Leases {
         operation: Operation,
     ) {
         let Some(ballot) = self.ballot_of(ctx, &key) else {
-            return self.answer_operation(ctx, id, Err(OperationError::NotHeld));
+            return self.complete_operation(ctx, id, Err(OperationError::NotHeld));
         };
         self.open_store(ctx, view, &key, ballot);
         let Some(store) = self.stores.get_mut(&key) else { return };
-        if store.waiting.len() >= WAITING_MAX {
-            return self.answer_operation(ctx, id, Err(OperationError::Overloaded));
+        if store.queued.len() >= QUEUED_OPERATIONS_MAX {
+            return self.complete_operation(ctx, id, Err(OperationError::Overloaded));
         }
-        store.waiting.push_back((id, operation));
-        self.write_store(ctx, &key);
+        store.queued.push_back((id, operation));
+        self.process_store_queue(ctx, &key);
     }
 
-    /// Opens the data of a slot under a ballot, unless it is open under that. Waiting operations wait on.
+    /// Opens a slot's store under `ballot`, unless it is already open under that ballot. Queued operations
+    /// are kept.
     fn open_store(&mut self, ctx: &mut Context, view: &View<'_>, key: &Slot, ballot: u64) {
         if self.stores.get(key).is_some_and(|store| store.opening.0 == ballot) {
             return;
         }
-        // Higher than any of this node's lives before.
-        self.openings += 1;
-        let opening = (ballot, (view.generation << 32).saturating_add(self.openings));
+        // Higher than any opening number of this node's earlier incarnations.
+        self.session_count += 1;
+        let opening = (ballot, (view.generation << 32).saturating_add(self.session_count));
         let mut store = Store::new(opening, ctx.now.mono);
-        if let Some(before) = self.stores.remove(key) {
-            store.waiting = before.waiting;
-            store.carried = before.writing.map(|writing| (before.opening, writing)).or(before.carried);
+        if let Some(previous) = self.stores.remove(key) {
+            store.queued = previous.queued;
+            store.interrupted_write = previous
+                .pending_write
+                .map(|writing| (previous.opening, writing))
+                .or(previous.interrupted_write);
         }
         self.stores.insert(key.clone(), store);
-        self.ask_replicas(ctx, key);
+        self.send_to_replicas(ctx, key);
     }
 
-    fn answer_operation(
+    fn complete_operation(
         &mut self,
         ctx: &mut Context,
         id: CommandId,
@@ -265,77 +280,79 @@ impl Leases {
         ctx.emit(Output::Vault { id, result: result.map_err(|e| e.to_string()) });
     }
 
-    /// Refuses all waiting operations. The write that was on its way may still be done.
+    /// Closes a store and fails all its operations. The pending write may still take effect.
     fn close_store(&mut self, ctx: &mut Context, key: &Slot) {
         let Some(store) = self.stores.remove(key) else { return };
-        let carried = store.carried.map(|(_, writing)| writing);
-        for (id, _) in store.writing.into_iter().chain(carried).flat_map(|writing| writing.answers) {
-            self.answer_operation(ctx, id, Err(OperationError::Indeterminate));
+        let carried = store.interrupted_write.map(|(_, writing)| writing);
+        for (id, _) in store.pending_write.into_iter().chain(carried).flat_map(|writing| writing.outcomes) {
+            self.complete_operation(ctx, id, Err(OperationError::Indeterminate));
         }
-        for (id, _) in store.waiting {
-            self.answer_operation(ctx, id, Err(OperationError::NotHeld));
+        for (id, _) in store.queued {
+            self.complete_operation(ctx, id, Err(OperationError::NotHeld));
         }
     }
 
-    /// Whether this node still has the slot under the ballot of an opening.
-    fn holds_store(&self, ctx: &Context, key: &Slot, opening: Opening) -> bool {
+    /// Returns whether this node still holds the slot under the ballot of `opening`.
+    fn holds_store(&self, ctx: &Context, key: &Slot, opening: StoreSession) -> bool {
         self.ballot_of(ctx, key) == Some(opening.0)
     }
 
-    /// Repeats requests without an answer, and closes stores of slots that this node lost.
+    /// Retries requests that got no response, reopens stores whose ballot changed, and closes the stores of
+    /// lost slots.
     pub fn advance_stores(&mut self, ctx: &mut Context, view: &View<'_>) {
         let now = ctx.now.mono;
         for key in self.stores.keys().cloned().collect::<Vec<_>>() {
             let Some(store) = self.stores.get(&key) else { continue };
-            let (is_due, opening) = (store.is_busy() && now >= store.asked + RETRY_AFTER, store.opening);
+            let (is_due, opening) =
+                (store.is_busy() && now >= store.last_request_at + RETRY_AFTER, store.opening);
             match self.ballot_of(ctx, &key) {
                 None => self.close_store(ctx, &key),
                 Some(ballot) if ballot != opening.0 => self.open_store(ctx, view, &key, ballot),
-                Some(_) if is_due => self.ask_replicas(ctx, &key),
+                Some(_) if is_due => self.send_to_replicas(ctx, &key),
                 Some(_) => {}
             }
         }
     }
 
-    /// When that is due.
-    pub fn store_due(&self) -> Option<Mono> {
+    /// Returns the time of the next retry of a slot store request, if any.
+    pub fn next_store_retry(&self) -> Option<Mono> {
         let busy = self.stores.values().filter(|store| store.is_busy());
-        busy.map(|store| store.asked + RETRY_AFTER).min()
+        busy.map(|store| store.last_request_at + RETRY_AFTER).min()
     }
 
-    /// Sends the request of this stage to the replicas that have not answered.
-    fn ask_replicas(&mut self, ctx: &mut Context, key: &Slot) {
+    /// Sends the store's current request to the replicas that have not responded to it.
+    fn send_to_replicas(&mut self, ctx: &mut Context, key: &Slot) {
         let now = ctx.now.mono;
         let Some(exclusive) = self.exclusive(&key.0) else { return };
         let replicas: Vec<Voter> =
             self.voters_of(ctx, key).iter().map(|node| exclusive.voter(*node)).collect();
         let Some(store) = self.stores.get_mut(key) else { return };
-        store.asked = now;
-        let words = match (&store.stage, &store.writing) {
-            (Stage::Reading(_), _) => Words::Open,
-            (Stage::Replacing, _) => Words::Replace(store.copy()),
-            (Stage::Open, Some(writing)) => Words::Change(writing.number, writing.changes.clone()),
-            (Stage::Open, None) => return,
+        store.last_request_at = now;
+        let payload = match (&store.stage, &store.pending_write) {
+            (OpenStage::Reading(_), _) => Words::Open,
+            (OpenStage::WritingBack, _) => Words::Replace(store.snapshot()),
+            (OpenStage::Open, Some(writing)) => Words::Change(writing.sequence, writing.changes.clone()),
+            (OpenStage::Open, None) => return,
         };
-        let answered = |replica: &Voter| match &store.stage {
-            Stage::Reading(copies) => copies.contains_key(replica),
-            _ => store.durable.contains(replica),
+        let has_responded = |replica: &Voter| match &store.stage {
+            OpenStage::Reading(copies) => copies.contains_key(replica),
+            _ => store.acked_by.contains(replica),
         };
-        let silent: Vec<Voter> = replicas.into_iter().filter(|replica| !answered(replica)).collect();
+        let pending: Vec<Voter> = replicas.into_iter().filter(|replica| !has_responded(replica)).collect();
         let opening = store.opening;
-        for (_, replica) in silent {
-            ctx.send(replica, message(key, opening, words.clone()));
+        for (_, replica) in pending {
+            ctx.send(replica, message(key, opening, payload.clone()));
         }
     }
 
-    /// A replica's answer.
-    pub(super) fn on_replica_words(
+    /// Handles a response from a replica of a slot store.
+    pub(super) fn on_replica_response(
         &mut self,
         ctx: &mut Context,
         from: Voter,
         key: &Slot,
-        opening: Opening,
-        words: Words,
+        opening: StoreSession,
+        payload: Words,
     ) {
         let Some(exclusive) = self.exclusive(&key.0).filter(|e| e.has(from)).cloned() else { return };
         if !self.holds_store(ctx, key, opening) {
@@ -344,9 +361,9 @@ impl Leases {
         let Some(store) = self.stores.get_mut(key).filter(|store| store.opening == opening) else {
             return;
         };
-        match words {
+        match payload {
             Words::Opened(copy) => {
-                let Stage::Reading(copies) = &mut store.stage else { return };
+                let OpenStage::Reading(copies) = &mut store.stage else { return };
                 if !fits(copy.entries.iter().map(|(key, value)| (key, value.len()))) {
                     return;
                 }
@@ -354,24 +371,24 @@ impl Leases {
                 if !exclusive.is_most(|replica| copies.contains_key(&replica)) {
                     return;
                 }
-                // Each completed write is on most replicas: so one of these has it. A voter that lies can
-                // make up a newer copy.
+                // Every committed write is on a majority of the replicas, so one of these copies has it. A
+                // malicious voter can forge a newer copy.
                 let newest = std::mem::take(copies).into_values().max_by_key(|copy| copy.version);
                 let Copy { version, entries } = newest.unwrap_or_default();
-                store.found = version;
+                store.version_at_open = version;
                 store.entries = entries.into_iter().map(|(key, value)| (key, value.into())).collect();
-                store.stage = Stage::Replacing;
-                self.ask_replicas(ctx, key);
+                store.stage = OpenStage::WritingBack;
+                self.send_to_replicas(ctx, key);
             }
             Words::Durable(number) => self.on_durable(ctx, from, key, number, &exclusive),
             Words::Behind => {
-                // It was away: it gets all that is done, and then what is on its way.
-                let copy = store.copy();
+                // The replica missed writes. Send it the committed data first; the pending write follows.
+                let copy = store.snapshot();
                 ctx.send(from.1, message(key, opening, Words::Replace(copy)));
             }
             Words::Fenced => {
-                store.fenced.insert(from);
-                if !exclusive.is_most(|replica| !store.fenced.contains(&replica)) {
+                store.fenced_by.insert(from);
+                if !exclusive.is_most(|replica| !store.fenced_by.contains(&replica)) {
                     self.close_store(ctx, key);
                 }
             }
@@ -381,60 +398,61 @@ impl Leases {
 
     fn on_durable(&mut self, ctx: &mut Context, from: Voter, key: &Slot, number: u64, exclusive: &Exclusive) {
         let Some(store) = self.stores.get_mut(key) else { return };
-        store.fenced.remove(&from);
-        match (&store.stage, &store.writing) {
-            (Stage::Replacing, _) => {
-                store.durable.insert(from);
-                if exclusive.is_most(|replica| store.durable.contains(&replica)) {
-                    store.stage = Stage::Open;
-                    let carried = store.carried.take();
-                    let answers = carried.map(|carried| store.carry_on(carried)).unwrap_or_default();
+        store.fenced_by.remove(&from);
+        match (&store.stage, &store.pending_write) {
+            (OpenStage::WritingBack, _) => {
+                store.acked_by.insert(from);
+                if exclusive.is_most(|replica| store.acked_by.contains(&replica)) {
+                    store.stage = OpenStage::Open;
+                    let carried = store.interrupted_write.take();
+                    let answers =
+                        carried.map(|carried| store.resolve_interrupted_write(carried)).unwrap_or_default();
                     for (id, result) in answers {
-                        self.answer_operation(ctx, id, result);
+                        self.complete_operation(ctx, id, result);
                     }
-                    self.ask_replicas(ctx, key);
-                    self.write_store(ctx, key);
+                    self.send_to_replicas(ctx, key);
+                    self.process_store_queue(ctx, key);
                 }
             }
-            (Stage::Open, Some(writing)) if number < writing.number => {
-                let words = Words::Change(writing.number, writing.changes.clone());
+            (OpenStage::Open, Some(writing)) if number < writing.sequence => {
+                let payload = Words::Change(writing.sequence, writing.changes.clone());
                 let opening = store.opening;
-                ctx.send(from.1, message(key, opening, words));
+                ctx.send(from.1, message(key, opening, payload));
             }
-            (Stage::Open, Some(writing)) if number == writing.number => {
-                store.durable.insert(from);
-                if !exclusive.is_most(|replica| store.durable.contains(&replica)) {
+            (OpenStage::Open, Some(writing)) if number == writing.sequence => {
+                store.acked_by.insert(from);
+                if !exclusive.is_most(|replica| store.acked_by.contains(&replica)) {
                     return;
                 }
-                let Some(writing) = store.writing.take() else { return };
-                store.number = writing.number;
+                let Some(writing) = store.pending_write.take() else { return };
+                store.committed_sequence = writing.sequence;
                 store.apply(writing.changes);
-                for (id, outcome) in writing.answers {
-                    self.answer_operation(ctx, id, Ok(outcome));
+                for (id, outcome) in writing.outcomes {
+                    self.complete_operation(ctx, id, Ok(outcome));
                 }
-                self.write_store(ctx, key);
+                self.process_store_queue(ctx, key);
             }
             _ => {}
         }
     }
 
-    /// Does waiting operations, unless a write is on its way to the replicas.
-    fn write_store(&mut self, ctx: &mut Context, key: &Slot) {
-        while let Some(store) = self.stores.get_mut(key).filter(|v| !v.is_busy() && !v.waiting.is_empty()) {
+    /// Executes a store's queued operations, unless the store is waiting for its replicas.
+    fn process_store_queue(&mut self, ctx: &mut Context, key: &Slot) {
+        while let Some(store) = self.stores.get_mut(key).filter(|v| !v.is_busy() && !v.queued.is_empty()) {
             let mut refused = Vec::new();
             let mut writing = store.next_write(&mut refused);
             if !writing.changes.is_empty() {
-                store.durable.clear();
-                store.writing = Some(writing);
-                self.ask_replicas(ctx, key);
+                store.acked_by.clear();
+                store.pending_write = Some(writing);
+                self.send_to_replicas(ctx, key);
             } else {
-                // Reads alone: the lease holds, and nobody else wrote anything.
-                for (id, outcome) in std::mem::take(&mut writing.answers) {
-                    self.answer_operation(ctx, id, Ok(outcome));
+                // Only reads. The lease is valid, so no other node can have written anything.
+                for (id, outcome) in std::mem::take(&mut writing.outcomes) {
+                    self.complete_operation(ctx, id, Ok(outcome));
                 }
             }
             for (id, why) in refused {
-                self.answer_operation(ctx, id, Err(why));
+                self.complete_operation(ctx, id, Err(why));
             }
         }
     }

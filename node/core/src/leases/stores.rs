@@ -1,80 +1,87 @@
-//! Whether this node votes on a workload's shared stores. `registers` holds their data, and `voters` decides
-//! what to copy.
+//! Determines whether this node votes on a workload's shared stores. `registers` holds their data, and
+//! `voters` decides which data to copy.
 
-use super::{Duty, Leases};
+use super::{Leases, VoterRole};
 use crate::context::Context;
 use crate::exclusive::{Change, Exclusive};
 use orbweave_model::{Mono, NodeId, Wall, WorkloadName};
 
-/// The stores count as this slot in the record of the data that was copied after a loss of memory.
-const STORES: u32 = u32::MAX;
+/// The pseudo slot number under which shared stores are tracked when data is copied again after state loss.
+const SHARED_STORES_SLOT: u32 = u32::MAX;
 
-/// This node's place among the voters of a workload.
+/// This node's status as a voter of a workload.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(crate) struct Tenure {
-    /// The voter set that it joined last.
+pub(crate) struct VoterStatus {
+    /// The voter set that this node joined most recently.
     pub term: Change,
-    /// That is the current set, and it has not sealed it.
+    /// Whether `term` is the current voter set and this node has not sealed it.
     pub is_current: bool,
-    /// Its disk may lack writes that it acknowledged.
-    pub is_lost: bool,
-    /// It is sure that its disk lacks none. For a moment after a start it is neither.
-    pub remembers: bool,
-    /// It has finished the copy for the current set, and is about to join it.
+    /// Whether this node's disk may lack writes that it acknowledged.
+    pub has_lost_state: bool,
+    /// Whether this node's disk is known to have all acknowledged writes. Briefly after startup, both this
+    /// and `has_lost_state` are false.
+    pub has_intact_state: bool,
+    /// Whether this node has finished copying the data for the current voter set, and is about to join the
+    /// set.
     pub has_copied: bool,
 }
 
 impl Leases {
-    pub(super) fn keeps(&self, name: &WorkloadName) -> Option<(&Exclusive, Wall)> {
-        match self.work.get(name)? {
-            (voters, Duty::Keep(since)) => Some((voters, *since)),
+    pub(super) fn shared_store_voters(&self, name: &WorkloadName) -> Option<(&Exclusive, Wall)> {
+        match self.voter_sets.get(name)? {
+            (voters, VoterRole::HoldStores(since)) => Some((voters, *since)),
             _ => None,
         }
     }
 
-    /// The workloads that have voters.
+    /// Returns the workloads that have voters, each with its voters.
     pub fn groups(&self) -> impl Iterator<Item = (&WorkloadName, &Exclusive)> {
-        self.work.iter().map(|(name, (voters, _))| (name, voters))
+        self.voter_sets.iter().map(|(name, (voters, _))| (name, voters))
     }
 
-    /// The voter set in which this node votes on a workload's stores now, if it does.
+    /// Returns the voter set in which this node currently votes on a workload's stores, if any.
     pub fn votes_on_stores(&self, (me, now): (NodeId, Mono), name: &WorkloadName) -> Option<Change> {
-        let (voters, since) = self.keeps(name)?;
-        let votes = self.lends(me, name, voters)
-            && self.memory.has_since(
-                &(name.clone(), STORES),
+        let (voters, since) = self.shared_store_voters(name)?;
+        let votes = self.is_active_voter(me, name, voters)
+            && self.memory.is_complete_since(
+                &(name.clone(), SHARED_STORES_SLOT),
                 now,
-                self.remembered_since(name, voters, since),
+                self.state_required_since(name, voters, since),
             );
         votes.then(|| voters.change())
     }
 
-    pub fn tenure(&self, (me, now): (NodeId, Mono), name: &WorkloadName) -> Tenure {
-        let Some(voters) = self.voters(name) else { return Tenure::default() };
-        let slot = (name.clone(), STORES);
-        let since = self.keeps(name).map(|(_, since)| self.remembered_since(name, voters, since));
-        Tenure {
-            term: self.change_of(name),
-            is_current: self.lends(me, name, voters),
-            is_lost: since.is_some_and(|since| self.memory.lost_since(&slot, now, since)),
-            remembers: since.is_none_or(|since| self.memory.has_since(&slot, now, since)),
-            has_copied: self.successions.get(name).is_some_and(|next| next.has_stores(voters.change())),
+    pub fn voter_status(&self, (me, now): (NodeId, Mono), name: &WorkloadName) -> VoterStatus {
+        let Some(voters) = self.voters(name) else { return VoterStatus::default() };
+        let slot = (name.clone(), SHARED_STORES_SLOT);
+        let since =
+            self.shared_store_voters(name).map(|(_, since)| self.state_required_since(name, voters, since));
+        VoterStatus {
+            term: self.joined_change(name),
+            is_current: self.is_active_voter(me, name, voters),
+            has_lost_state: since.is_some_and(|since| self.memory.lost_since(&slot, now, since)),
+            has_intact_state: since.is_none_or(|since| self.memory.is_complete_since(&slot, now, since)),
+            has_copied: self
+                .successions
+                .get(name)
+                .is_some_and(|next| next.has_copied_stores(voters.change())),
         }
     }
 
-    /// This node has copied a workload's stores: for this voter set, or ahead of joining one.
+    /// Records that this node has copied a workload's stores, for the voter set `change` or, if `None`, ahead
+    /// of joining a set.
     pub fn on_stores_copied(&mut self, ctx: &mut Context, name: &WorkloadName, change: Option<Change>) {
-        self.on_copied(ctx, &(name.clone(), STORES));
+        self.on_copied(ctx, &(name.clone(), SHARED_STORES_SLOT));
         if let Some(succession) = self.successions.get_mut(name) {
-            succession.note_stores(change);
+            succession.mark_stores_copied(change);
         }
     }
 
-    /// The time since which this node must remember. A sole voter has nobody to copy from: what it has is all
-    /// there is.
-    fn remembered_since(&self, name: &WorkloadName, voters: &Exclusive, since: Wall) -> Wall {
+    /// Returns the time from which this node's state must be complete for it to vote. A sole voter is exempt,
+    /// because it has no other voter to copy from.
+    fn state_required_since(&self, name: &WorkloadName, voters: &Exclusive, since: Wall) -> Wall {
         let own_set = match &voters.next {
-            Some(next) if next.after == self.change_of(name) => &voters.voters,
+            Some(next) if next.after == self.joined_change(name) => &voters.voters,
             _ => voters.lenders(),
         };
         if own_set.len() == 1 { Wall(u64::MAX) } else { since }

@@ -1,25 +1,26 @@
-//! What leases ask of the rest of the node. They read it, and change nothing of it.
+//! The read-only view that leases have of the rest of the node.
 
 use crate::voting::Votes;
 use orbweave_model::{Mono, NodeId, WorkloadName};
 
-/// The rest of the node at this moment.
+/// The current state of the rest of the node, as needed by leases.
 pub(crate) struct View<'a> {
-    /// This life's number among those of the node.
+    /// The generation of this incarnation of the node.
     pub generation: u64,
     pub is_leaving: bool,
-    /// Since when this node sees who is alive without a break.
+    /// Start of the period in which this node has continuously observed which members are alive.
     pub watched_since: Mono,
-    pub others: &'a dyn Others,
+    pub queries: &'a dyn LeaseQueries,
 }
 
-/// What is to be computed, and is mostly not asked for.
-pub(crate) trait Others {
+/// Queries that leases make of the rest of the node. They are computed on demand because they are rarely
+/// needed.
+pub(crate) trait LeaseQueries {
     fn is_alive(&self, node: NodeId) -> bool;
-    /// Whether this node doubts that it sees others as they are.
+    /// Returns whether this node distrusts its own view of membership.
     fn in_self_doubt(&self) -> bool;
-    /// The votes of each voter of a workload, by their records.
+    /// Returns the votes of each voter of a workload, from the vote records.
     fn votes_of(&self, name: &WorkloadName) -> Vec<(NodeId, Votes)>;
-    /// Whether another node is there that may run a workload.
-    fn might_run(&self, name: &WorkloadName) -> bool;
+    /// Returns whether another live node is eligible to run a workload.
+    fn can_run_elsewhere(&self, name: &WorkloadName) -> bool;
 }

@@ -1,18 +1,18 @@
-//! This node as a voter of exclusive work: it lends a slot to one node at a time.
+//! The voter's side of leases: grants each slot of exclusive work to one node at a time.
 //!
-//! To whom it lent a slot last, and under which ballot, is a record of its own, durable before
-//! the answer. Until when, it keeps in mind alone: after a restart it lends each slot to that
-//! node only, for as long as the lease may have been renewed for; and a slot of which its disk
-//! says nothing to nobody for as long, since that may have been lost. What others tell of its
-//! votes of before does not count: it may be older than what it forgot.
+//! The holder and ballot of each slot's latest grant are in the voter's vote record, which is persisted
+//! before the voter responds. The expiry is kept only in memory. After a restart, the voter therefore grants
+//! each slot only to its recorded holder for as long as a renewed lease could last. For the same period it
+//! refuses slots with no record on disk, because the record may have been lost. Copies of its earlier votes
+//! from peers are ignored, because they may be older than the lost votes.
 
-use super::Duty;
 use super::Leases;
+use super::VoterRole;
 use super::succession::Term;
 use super::view::View;
 use crate::context::AfterCommit;
 use crate::context::Context;
-use crate::exclusive::{Change, Exclusive, LEASE, lent_for};
+use crate::exclusive::{Change, Exclusive, LEASE, voter_lease_duration};
 use crate::io::Output;
 use crate::message::{LeaseAnswer, LeaseRequest, Message, Refusal};
 use crate::voting::{Vote, Votes};
@@ -21,40 +21,45 @@ use orbweave_model::{Mono, NodeId, WorkloadName};
 use orbweave_state::record::RecordKind;
 use std::time::Duration;
 
-/// A holder gets a new ballot this often at most: each is a record that all nodes read.
-const NEW_BALLOT_AFTER: Duration = Duration::from_millis(250);
-/// A ballot above this is no honest one: each counts up by one.
+/// Minimum interval between new ballots for one holder. Each new ballot produces a record that all nodes
+/// read.
+const NEW_BALLOT_INTERVAL_MIN: Duration = Duration::from_millis(250);
+/// Maximum plausible lead of a ballot over those of the other voters. Honest ballots increase by one at a
+/// time.
 const BALLOT_AHEAD_MAX: u64 = 1 << 20;
 
-/// A ballot that an honest voter came to, or a higher one, of those that so many voters name, each
-/// at most one: fewer than half of them may lie.
-fn sure_ballot(ballots: &[u64], voters: usize) -> u64 {
+/// Returns the highest ballot that at least one honest voter has reached.
+///
+/// `ballots` has at most one entry for each of the `voters` voters, of which fewer than half may be
+/// malicious.
+fn trusted_ballot(ballots: &[u64], voters: usize) -> u64 {
     let mut ballots = ballots.to_vec();
     ballots.sort_unstable_by(|a, b| b.cmp(a));
     ballots.get(voters.saturating_sub(1) / 2).copied().unwrap_or(0)
 }
 
-/// The highest of them. Ballots count up by one: what is far above that of all others is a lie.
+/// Returns the highest plausible ballot. Ballots increase by one, so a ballot far above the others is treated
+/// as forged.
 pub(crate) fn highest_ballot(ballots: impl Iterator<Item = u64>, voters: usize) -> u64 {
     let ballots: Vec<u64> = ballots.collect();
-    let sure = sure_ballot(&ballots, voters);
-    let honest = ballots.into_iter().filter(|ballot| *ballot <= sure.saturating_add(BALLOT_AHEAD_MAX));
+    let trusted = trusted_ballot(&ballots, voters);
+    let honest = ballots.into_iter().filter(|ballot| *ballot <= trusted.saturating_add(BALLOT_AHEAD_MAX));
     honest.max().unwrap_or(0)
 }
 
-/// A slot that this node lent.
+/// A lease on a slot that this node granted as a voter.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Grant {
     pub vote: Vote,
-    /// When it was lent under this ballot.
+    /// When the slot was first granted under this ballot.
     pub since: Mono,
     pub until: Mono,
-    /// Whether the vote is durable: the holder is told after that.
+    /// Whether the vote has been persisted. The holder gets its response only afterwards.
     pub is_durable: bool,
 }
 
 impl Leases {
-    /// A node asks for a slot, or for more time. Whether that node runs the slot is not checked.
+    /// Handles a request to acquire or renew a lease. Does not check whether the requester runs the slot.
     pub fn on_lease_request(
         &mut self,
         ctx: &mut Context,
@@ -63,85 +68,93 @@ impl Leases {
         request: LeaseRequest,
     ) {
         let now = ctx.now.mono;
-        let Some((exclusive, Duty::Lend(replicas))) = self.work.get(&request.workload) else { return };
-        if !self.lends(ctx.me, &request.workload, exclusive) || request.slot >= *replicas || view.is_leaving {
+        let Some((exclusive, VoterRole::GrantLeases(replicas))) = self.voter_sets.get(&request.workload)
+        else {
+            return;
+        };
+        if !self.is_active_voter(ctx.me, &request.workload, exclusive)
+            || request.slot >= *replicas
+            || view.is_leaving
+        {
             return;
         }
-        let time = lent_for(exclusive.lease());
+        let grant_duration = voter_lease_duration(exclusive.lease());
         let key = (request.workload.clone(), request.slot);
-        let lent = self.granted.get(&key).copied();
-        let highest = lent.map_or(0, |lent| lent.vote.ballot);
-        let mut until = now + time;
-        match lent {
-            Some(lent) if lent.vote.holder == from => {
-                until = until.max(lent.until);
+        let grant = self.granted.get(&key).copied();
+        let highest = grant.map_or(0, |grant| grant.vote.ballot);
+        let mut until = now + grant_duration;
+        match grant {
+            Some(grant) if grant.vote.holder == from => {
+                until = until.max(grant.until);
                 if request.ballot <= highest {
-                    if lent.is_durable {
-                        self.granted.insert(key, Grant { until, ..lent });
-                        self.answer_lease(ctx, from, &request, None);
+                    if grant.is_durable {
+                        self.granted.insert(key, Grant { until, ..grant });
+                        self.send_lease_response(ctx, from, &request, None);
                     }
                     return;
                 }
-                if now < lent.since + NEW_BALLOT_AFTER {
+                if now < grant.since + NEW_BALLOT_INTERVAL_MIN {
                     return;
                 }
             }
             _ => {
-                let forgotten = if plant::on(Plant::VoterForgets) { Duration::ZERO } else { time };
-                let free_at = lent.map_or(self.memory.whole_since() + forgotten, |lent| lent.until);
+                let recovery_delay =
+                    if plant::on(Plant::VoterForgets) { Duration::ZERO } else { grant_duration };
+                let free_at =
+                    grant.map_or(self.memory.complete_since() + recovery_delay, |grant| grant.until);
                 if free_at > now || request.ballot <= highest {
                     let wait_ms = free_at.since(now).as_millis() as u64;
-                    return self.answer_lease(ctx, from, &request, Some(Refusal { highest, wait_ms }));
+                    return self.send_lease_response(ctx, from, &request, Some(Refusal { highest, wait_ms }));
                 }
             }
         }
-        // Not above what others would take for a lie. Who asks takes one more than the highest that is
-        // none, which one voter may have been talked into.
-        let sure = self.sure_ballot_of(view, &key).saturating_add(BALLOT_AHEAD_MAX / 2);
-        if request.ballot > sure.max(self.ballot_by_votes(view, &key).saturating_add(1)) {
-            return self.answer_lease(ctx, from, &request, Some(Refusal { highest, wait_ms: 0 }));
+        // Reject ballots that other nodes would treat as forged. A requester uses the highest plausible
+        // ballot plus one, and a single voter may have been tricked into granting that highest ballot.
+        let trusted = self.trusted_ballot_of(view, &key).saturating_add(BALLOT_AHEAD_MAX / 2);
+        if request.ballot > trusted.max(self.highest_recorded_ballot(view, &key).saturating_add(1)) {
+            return self.send_lease_response(ctx, from, &request, Some(Refusal { highest, wait_ms: 0 }));
         }
-        if !ctx.disk.writes() {
-            // The vote would not become durable; others lend it meanwhile.
+        if !ctx.disk.is_writable() {
+            // The vote could not be persisted. The other voters grant the lease in the meantime.
             return;
         }
         let vote = Vote { slot: request.slot, ballot: request.ballot, holder: from };
         self.granted.insert(key, Grant { vote, since: now, until, is_durable: false });
         let name = request.workload.clone();
-        self.publish_votes(ctx, &name, vec![AfterCommit::Lent { to: from, request }]);
+        self.publish_votes(ctx, &name, vec![AfterCommit::LeaseGranted { to: from, request }]);
     }
 
-    /// The last grant of a slot: its holder and its ballot.
+    /// Returns the holder and ballot of a slot's latest grant.
     pub(super) fn granted_to(&self, key: &(WorkloadName, u32)) -> Option<(NodeId, u64)> {
-        self.granted.get(key).map(|lent| (lent.vote.holder, lent.vote.ballot))
+        self.granted.get(key).map(|grant| (grant.vote.holder, grant.vote.ballot))
     }
 
     pub fn publish_votes(&mut self, ctx: &mut Context, name: &WorkloadName, after: Vec<AfterCommit>) {
         let Term { change, seals } = self.terms.get(name).cloned().unwrap_or_default();
         let votes = Votes {
-            votes: self.grants_on(name),
+            votes: self.votes_for_workload(name),
             change: (change > Change::default()).then_some(change),
             seals: (!seals.is_empty()).then_some(seals),
         };
         ctx.publish(RecordKind::VOTE, name.as_str(), votes.encode(), after);
     }
 
-    fn grants_on(&self, name: &WorkloadName) -> Vec<Vote> {
-        let lent = self.granted.range((name.clone(), 0)..=(name.clone(), u32::MAX));
-        lent.map(|(_, lent)| lent.vote).collect()
+    fn votes_for_workload(&self, name: &WorkloadName) -> Vec<Vote> {
+        let grant = self.granted.range((name.clone(), 0)..=(name.clone(), u32::MAX));
+        grant.map(|(_, grant)| grant.vote).collect()
     }
 
-    /// A vote is durable: now the holder may know.
-    pub fn on_granted(&mut self, ctx: &mut Context, to: NodeId, request: &LeaseRequest) {
+    /// Marks a vote as durable and sends the grant to the holder.
+    pub fn on_grant_persisted(&mut self, ctx: &mut Context, to: NodeId, request: &LeaseRequest) {
         let key = (request.workload.clone(), request.slot);
-        let same = |lent: &&mut Grant| (lent.vote.holder, lent.vote.ballot) == (to, request.ballot);
-        if let Some(lent) = self.granted.get_mut(&key).filter(same) {
-            lent.is_durable = true;
-            self.answer_lease(ctx, to, request, None);
+        let same = |grant: &&mut Grant| (grant.vote.holder, grant.vote.ballot) == (to, request.ballot);
+        if let Some(grant) = self.granted.get_mut(&key).filter(same) {
+            grant.is_durable = true;
+            self.send_lease_response(ctx, to, request, None);
         }
     }
 
-    fn answer_lease(
+    fn send_lease_response(
         &mut self,
         ctx: &mut Context,
         to: NodeId,
@@ -149,50 +162,51 @@ impl Leases {
         refused: Option<Refusal>,
     ) {
         let LeaseRequest { workload, slot, round, .. } = request.clone();
-        let ballot = self.granted.get(&(workload.clone(), slot)).map(|lent| lent.vote.ballot);
+        let ballot = self.granted.get(&(workload.clone(), slot)).map(|grant| grant.vote.ballot);
         let ballot = ballot.filter(|_| refused.is_none());
-        let change = Some(self.change_of(&workload)).filter(|change| *change > Change::default());
-        let answer = LeaseAnswer { workload, slot, round, refused, ballot, change };
+        let change = Some(self.joined_change(&workload)).filter(|change| *change > Change::default());
+        let response = LeaseAnswer { workload, slot, round, refused, ballot, change };
         if to == ctx.me {
-            self.on_lease_answer(ctx, to, answer);
+            self.on_lease_response(ctx, to, response);
         } else {
-            ctx.emit(Output::Datagram { to, bytes: Message::LeaseAnswer(answer).encode() });
+            ctx.emit(Output::Datagram { to, bytes: Message::LeaseAnswer(response).encode() });
         }
     }
 
-    /// Grants of a life before, by this node's vote record.
+    /// Restores the grants of an earlier incarnation from this node's vote record.
     pub fn restore_votes(&mut self, ctx: &Context, name: &WorkloadName, votes: &Votes) {
-        let until = ctx.now.mono + lent_for(self.exclusive(name).map_or(LEASE.1, Exclusive::lease));
+        let until =
+            ctx.now.mono + voter_lease_duration(self.exclusive(name).map_or(LEASE.1, Exclusive::lease));
         if *votes != Votes::default() {
-            self.terms.insert(name.clone(), Term::of(votes));
+            self.terms.insert(name.clone(), Term::from_votes(votes));
         }
         for vote in &votes.votes {
-            let lent = Grant { vote: *vote, since: Mono(0), until, is_durable: true };
-            self.granted.insert((name.clone(), vote.slot), lent);
+            let grant = Grant { vote: *vote, since: Mono(0), until, is_durable: true };
+            self.granted.insert((name.clone(), vote.slot), grant);
         }
     }
 
-    /// The ballots of a slot, as the records of its voters say, and how many voters there are.
+    /// Returns the ballots of a slot in its voters' records, and the number of voters.
     fn ballots_of(&self, view: &View<'_>, key: &(WorkloadName, u32)) -> (Vec<u64>, usize) {
         let Some(exclusive) = self.exclusive(&key.0) else { return (Vec::new(), 0) };
         let votes = view
-            .others
+            .queries
             .votes_of(&key.0)
             .into_iter()
-            .filter_map(|(voter, votes)| Some((voter, votes.on(key.1)?)));
+            .filter_map(|(voter, votes)| Some((voter, votes.for_slot(key.1)?)));
         let own = votes.filter(|(voter, _)| exclusive.names(voter)).map(|(_, vote)| vote.ballot);
         (own.collect(), exclusive.lenders().len())
     }
 
-    /// The highest ballot of a slot that is not a lie.
-    pub(super) fn ballot_by_votes(&self, view: &View<'_>, key: &(WorkloadName, u32)) -> u64 {
+    /// Returns the highest plausible ballot of a slot in its voters' records.
+    pub(super) fn highest_recorded_ballot(&self, view: &View<'_>, key: &(WorkloadName, u32)) -> u64 {
         let (ballots, voters) = self.ballots_of(view, key);
         highest_ballot(ballots.into_iter(), voters)
     }
 
-    fn sure_ballot_of(&self, view: &View<'_>, key: &(WorkloadName, u32)) -> u64 {
+    fn trusted_ballot_of(&self, view: &View<'_>, key: &(WorkloadName, u32)) -> u64 {
         let (ballots, voters) = self.ballots_of(view, key);
-        sure_ballot(&ballots, voters)
+        trusted_ballot(&ballots, voters)
     }
 }
 
@@ -201,7 +215,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_ballot_that_one_voter_alone_names_counts_unless_it_is_far_above() {
+    fn a_ballot_from_a_single_voter_counts_unless_it_is_implausibly_high() {
         let far = 1 << 40;
         for (ballots, voters, highest) in [
             (vec![7, 1, 0], 3, 7),

@@ -1,5 +1,5 @@
-//! This node on scheduled links: to which hosts it is attached, and whether it has something to exchange with
-//! one of them.
+//! Contact state of this node when it is on scheduled links: the hosts that it is attached to, and whether it
+//! has records to exchange with them.
 
 use super::Links;
 use super::fleet::HOSTS;
@@ -9,51 +9,51 @@ use orbweave_model::{NodeId, Wall};
 /// The current contact of a node on scheduled links.
 #[derive(Debug, Default)]
 pub(super) struct Attachment {
-    /// At most [`HOSTS`], in the order in which they came.
+    /// The attached hosts in the order in which they linked, at most [`HOSTS`].
     hosts: Vec<NodeId>,
     is_exchange_due: bool,
-    /// Exchanges begun in this contact.
-    tries: usize,
-    /// When it last published that it is alive.
-    published: Wall,
+    /// Number of exchanges started in this contact.
+    exchange_attempts: usize,
+    /// When this node last published its node record, which shows that it is alive.
+    last_published_at: Wall,
 }
 
 impl Links {
-    /// The hosts to which this node is attached.
+    /// Returns the hosts that this node is attached to.
     pub fn hosts(&self) -> &[NodeId] {
         &self.attachment.hosts
     }
 
-    /// A link to a host is up. Whether a contact begins with it.
+    /// Attaches to a newly linked host, unless the limit is reached. Returns whether this starts a contact.
     pub fn attach(&mut self, host: NodeId) -> bool {
         let attachment = &mut self.attachment;
-        let begins = attachment.hosts.is_empty();
+        let starts_contact = attachment.hosts.is_empty();
         if attachment.hosts.len() < HOSTS && !attachment.hosts.contains(&host) {
             attachment.hosts.push(host);
         }
-        if begins {
-            attachment.tries = 0;
+        if starts_contact {
+            attachment.exchange_attempts = 0;
         }
-        begins
+        starts_contact
     }
 
-    /// A link to a host is down. One that linked when there were enough takes its place.
+    /// Detaches from a host whose link is down. A linked host that exceeded the limit takes its place.
     pub fn detach(&mut self, host: NodeId) {
         self.remove(host);
         let hosts = &mut self.attachment.hosts;
         hosts.retain(|other| *other != host);
         if hosts.len() < HOSTS {
-            let waits = self.peers.iter().find(|(id, peer)| peer.is_linked && !hosts.contains(id));
-            hosts.extend(waits.map(|(id, _)| *id));
+            let replacement = self.peers.iter().find(|(id, peer)| peer.is_linked && !hosts.contains(id));
+            hosts.extend(replacement.map(|(id, _)| *id));
         }
     }
 
-    /// Whether this node is in a contact.
+    /// Returns whether this node is in a contact.
     pub fn is_attached(&self) -> bool {
         !self.attachment.hosts.is_empty()
     }
 
-    /// Whether something is to be exchanged.
+    /// Returns whether this node needs to exchange records with a host.
     pub fn is_exchange_due(&self) -> bool {
         self.attachment.is_exchange_due
     }
@@ -62,26 +62,26 @@ impl Links {
         self.attachment.is_exchange_due = is_due;
     }
 
-    /// The host for the next exchange, one after the other, and whether it is the first of this contact.
-    /// None if there is nothing to exchange, or nobody to exchange it with.
+    /// Returns the host for the next exchange, in round-robin order, and whether the exchange is the first of
+    /// this contact. Returns `None` if no exchange is due or no host is attached.
     pub fn next_host(&mut self) -> Option<(NodeId, bool)> {
         let attachment = &mut self.attachment;
         if !attachment.is_exchange_due || attachment.hosts.is_empty() {
             return None;
         }
-        let host = attachment.hosts[attachment.tries % attachment.hosts.len()];
-        attachment.tries = attachment.tries.wrapping_add(1);
-        Some((host, attachment.tries <= 1))
+        let host = attachment.hosts[attachment.exchange_attempts % attachment.hosts.len()];
+        attachment.exchange_attempts = attachment.exchange_attempts.wrapping_add(1);
+        Some((host, attachment.exchange_attempts <= 1))
     }
 
-    /// Whether this node is to publish anew that it is alive.
-    pub fn owes_news(&self, now: Wall) -> bool {
-        now >= self.attachment.published + NEWS_AFTER
+    /// Returns whether this node is due to republish its node record to show that it is alive.
+    pub fn is_liveness_update_due(&self, now: Wall) -> bool {
+        now >= self.attachment.last_published_at + NEWS_AFTER
     }
 
-    /// This node's record says that it is alive at this time, which may be earlier than the last one where
-    /// its clock was ahead.
-    pub fn on_published_news(&mut self, at: Wall) {
-        self.attachment.published = at;
+    /// Records the timestamp of this node's latest node record. It may be earlier than the previous one if
+    /// the clock was ahead.
+    pub fn on_liveness_published(&mut self, at: Wall) {
+        self.attachment.last_published_at = at;
     }
 }

@@ -1,4 +1,4 @@
-//! Which peers to dial and when: those without a link, the ones with a recent record first.
+//! Decides when to dial each peer that has no link. Peers with a recent record have priority.
 
 use super::Links;
 use super::view::View;
@@ -12,57 +12,57 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Between two attempts to reach a node, doubling up to what is between two to reach any of
-/// those that are lost, in turn: an attempt that nobody answers sends four kilobytes.
-const DIAL_AGAIN: Backoff = Backoff { first: Duration::from_secs(1), longest: Duration::from_secs(60) };
-/// Between two attempts to reach any of those that are lost while there is no link at all: another process with
-/// this node's key may have taken them, and only over a link is that found out.
-const DIAL_ALONE: Backoff = Backoff { first: Duration::from_secs(2), longest: DIAL_AGAIN.longest };
-/// The longest pause between two attempts to reach a voter in another zone: stores may wait for it.
-const DIAL_PINNED_MAX: Duration = Duration::from_secs(16);
-/// A node that starts finds the others within this, or reports those that it does not reach.
-const SEEKS: Duration = Duration::from_secs(5);
-/// Attempts after which a node counts as lost, if membership does not say so before.
-const SOUGHT: u32 = 6;
+/// Backoff between dials of one peer. Its maximum is also the interval at which lost peers are dialled in
+/// rotation, because each failed dial sends 4 KB.
+const DIAL_BACKOFF: Backoff = Backoff { initial: Duration::from_secs(1), max: Duration::from_secs(60) };
+/// Backoff between dials of lost peers while this node has no links at all. Another process with this node's
+/// key may have taken over its links, which can only be detected over a link.
+const ISOLATED_DIAL_BACKOFF: Backoff = Backoff { initial: Duration::from_secs(2), max: DIAL_BACKOFF.max };
+/// Maximum delay between dials of a voter in another zone. Stores may be blocked until it is reachable.
+const PINNED_DIAL_DELAY_MAX: Duration = Duration::from_secs(16);
+/// Time after startup before this node reports peers as unreachable.
+const STARTUP_GRACE: Duration = Duration::from_secs(5);
+/// Number of failed dials after which a peer counts as lost, unless membership declares it down earlier.
+const LOST_AFTER_ATTEMPTS: u32 = 6;
 /// Attempts after which a discovered peer that never linked is no longer dialled: about half a minute.
 const DISCOVERED_ATTEMPTS_MAX: u32 = 5;
-/// Links that went within this time went for the same reason.
-const TOGETHER: Duration = Duration::from_secs(30);
-/// The node with the higher id leaves the other this head start, so that most
-/// pairs are dialled once.
-const DIAL_SECOND: Duration = Duration::from_secs(2);
+/// Links that went down within this time of each other are assumed to have failed for the same reason.
+const CORRELATED_FAILURE_WINDOW: Duration = Duration::from_secs(30);
+/// Delay before the node with the higher ID dials, so that most pairs of nodes dial only once.
+const HIGHER_ID_DIAL_DELAY: Duration = Duration::from_secs(2);
 
-/// Nobody is to be dialled before something new is heard.
+/// Sentinel time meaning that no dial is scheduled.
 const NEVER: Mono = Mono(u64::MAX);
 
-/// What this node knows of the way to another.
+/// The link and dial state of one peer.
 #[derive(Debug, Default)]
 pub(super) struct Peer {
     pub is_linked: bool,
-    /// Its zone, where that is another than this node's.
+    /// The peer's zone, if it differs from this node's.
     pub zone: Option<String>,
     was_linked: bool,
     pub rtt: Option<Duration>,
     pub last_seen: Option<Mono>,
     /// Addresses from configuration and discovery, the most recently reported last.
-    found: Vec<SocketAddr>,
-    /// A `--peer` flag or a ticket named it.
+    known_addresses: Vec<SocketAddr>,
+    /// Whether a `--peer` flag or a ticket named the peer.
     is_configured: bool,
-    /// It is a voter in another zone, so it is dialled although this node is no gateway.
+    /// Whether the peer is a voter in another zone, and is therefore dialled even if this node is not a
+    /// gateway.
     is_pinned: bool,
-    /// Only discovery reported it, so it may belong to another mesh.
+    /// Whether only discovery reported the peer, which may therefore belong to another mesh.
     is_only_discovered: bool,
-    /// The addresses in its last record, also after that expired.
-    published: Arc<[SocketAddr]>,
+    /// The addresses in the peer's latest record, kept after the record expires.
+    published_addresses: Arc<[SocketAddr]>,
     attempts: u32,
     next_dial: Option<Mono>,
     dialled_at: Option<Mono>,
-    /// When its link went, until it is back.
-    gone_at: Option<Mono>,
-    /// When it came up last as a member, and how often, one soon after the other.
-    came: (Mono, u32),
-    /// There was a sign that it is alive since it was dialled last.
-    is_expected: bool,
+    /// When the link went down. `None` once it is up again.
+    link_down_at: Option<Mono>,
+    /// When the peer last came up as a member, and how many times it has done so in quick succession.
+    arrivals: (Mono, u32),
+    /// Whether there has been evidence that the peer is alive since it was last dialled.
+    is_likely_alive: bool,
 }
 
 impl Peer {
@@ -70,45 +70,49 @@ impl Peer {
         self.zone.is_some()
     }
 
-    /// Between zones only gateways talk, and the users of voters.
-    fn is_wanted(&self, speaks_remotely: bool) -> bool {
-        !self.is_remote() || speaks_remotely || self.is_pinned
+    /// Returns whether this node should have a link to the peer. Only gateways and the users of a voter link
+    /// across zones.
+    fn should_link(&self, links_across_zones: bool) -> bool {
+        !self.is_remote() || links_across_zones || self.is_pinned
     }
 
     fn has_address(&self) -> bool {
-        !self.found.is_empty() || !self.published.is_empty()
+        !self.known_addresses.is_empty() || !self.published_addresses.is_empty()
     }
 
     /// Adds addresses, evicting those that were reported least recently. Returns whether any is new.
-    fn add_found(&mut self, addresses: Vec<SocketAddr>) -> bool {
+    fn add_known_addresses(&mut self, addresses: Vec<SocketAddr>) -> bool {
         let mut is_new = false;
         for address in addresses.into_iter().take(limit::ADDRESSES_MAX) {
-            is_new |= !self.found.contains(&address) && !self.published.contains(&address);
-            self.found.retain(|known| *known != address);
-            self.found.push(address);
+            is_new |=
+                !self.known_addresses.contains(&address) && !self.published_addresses.contains(&address);
+            self.known_addresses.retain(|known| *known != address);
+            self.known_addresses.push(address);
         }
-        self.found.drain(..self.found.len().saturating_sub(limit::ADDRESSES_MAX));
+        self.known_addresses.drain(..self.known_addresses.len().saturating_sub(limit::ADDRESSES_MAX));
         is_new
     }
 
     fn addresses(&self) -> Vec<SocketAddr> {
-        let all: BTreeSet<SocketAddr> = self.found.iter().chain(&*self.published).copied().collect();
+        let all: BTreeSet<SocketAddr> =
+            self.known_addresses.iter().chain(&*self.published_addresses).copied().collect();
         all.into_iter().collect()
     }
 
-    /// There is a sign that it is alive: it is dialled at this time if not before, and waits for no turn.
+    /// Marks the peer as likely alive and schedules a dial no later than `at`, bypassing the rotation of lost
+    /// peers.
     fn dial_by(&mut self, at: Mono) {
-        self.is_expected = true;
+        self.is_likely_alive = true;
         self.next_dial = Some(self.next_dial.map_or(at, |due| due.min(at)));
     }
 }
 
 impl Links {
-    /// A link to a peer is up. Whether there was one before.
+    /// Records that the link to a peer is up. Returns whether it is a reconnection.
     pub fn on_up(&mut self, now: Mono, peer: NodeId, rtt: Duration) -> bool {
         let entry = self.peers.entry(peer).or_default();
-        let again = std::mem::replace(&mut entry.was_linked, true);
-        let gone_at = entry.gone_at.take();
+        let is_reconnect = std::mem::replace(&mut entry.was_linked, true);
+        let down_at = entry.link_down_at.take();
         entry.is_linked = true;
         entry.is_only_discovered = false;
         entry.rtt = Some(rtt);
@@ -116,55 +120,55 @@ impl Links {
         entry.next_dial = None;
         entry.last_seen = Some(now);
         self.unlinked.remove(&peer);
-        self.dials_alone = 0;
-        if let Some(gone_at) = gone_at {
-            self.dial_who_went_at(now, gone_at);
+        self.dials_while_isolated = 0;
+        if let Some(down_at) = down_at {
+            self.redial_peers_lost_at(now, down_at);
         }
-        again
+        is_reconnect
     }
 
-    /// A peer is back: others whose links went at the same time went for the same reason, and may be back
-    /// too.
-    fn dial_who_went_at(&mut self, now: Mono, at: Mono) {
-        let together = |gone: Mono| gone.since(at).max(at.since(gone)) < TOGETHER;
-        for peer in self.peers.values_mut().filter(|peer| peer.gone_at.is_some_and(together)) {
+    /// Schedules immediate dials of the peers whose links went down at about the time `at`. They probably
+    /// failed for the same reason as a peer that has just returned.
+    fn redial_peers_lost_at(&mut self, now: Mono, at: Mono) {
+        let is_correlated = |gone: Mono| gone.since(at).max(at.since(gone)) < CORRELATED_FAILURE_WINDOW;
+        for peer in self.peers.values_mut().filter(|peer| peer.link_down_at.is_some_and(is_correlated)) {
             peer.dial_by(now);
         }
-        self.next_dials = now;
+        self.next_dial_at = now;
     }
 
-    /// A link is down. Whether its peer is known.
+    /// Records that the link to a peer is down. Returns whether the peer is known.
     pub fn on_down(&mut self, now: Mono, peer: NodeId) -> bool {
-        self.strangers.remove(&peer);
+        self.zone_pending.remove(&peer);
         let Some(entry) = self.peers.get_mut(&peer) else { return false };
         entry.is_linked = false;
-        entry.next_dial = Some(now + DIAL_AGAIN.first);
-        entry.gone_at = Some(now);
+        entry.next_dial = Some(now + DIAL_BACKOFF.initial);
+        entry.link_down_at = Some(now);
         self.unlinked.insert(peer);
-        self.next_dials = now;
+        self.next_dial_at = now;
         true
     }
 
-    /// The round trip to a peer was measured. Whether the peer is known.
+    /// Records the measured round-trip time to a peer. Returns whether the peer is known.
     pub fn on_rtt(&mut self, peer: NodeId, rtt: Duration) -> bool {
         let peer = self.peers.get_mut(&peer);
         peer.map(|peer| peer.rtt = Some(rtt)).is_some()
     }
 
-    /// A peer sent something other than a heartbeat. Whether it is known.
+    /// Records that a peer sent a message other than a heartbeat. Returns whether the peer is known.
     pub fn on_seen(&mut self, now: Mono, peer: NodeId) -> bool {
         let peer = self.peers.get_mut(&peer);
         peer.map(|peer| peer.last_seen = Some(now)).is_some()
     }
 
-    /// A node may be at these addresses. It is dialled until it responds.
+    /// Adds configured addresses for a peer. The peer is dialled until it responds.
     pub fn on_found(&mut self, ctx: &mut Context, view: &View<'_>, peer: NodeId, addresses: Vec<SocketAddr>) {
         let Some(entry) = self.entry(view, peer) else { return };
         (entry.is_configured, entry.is_only_discovered) = (true, false);
         self.add_addresses(ctx, view, peer, addresses);
     }
 
-    /// Discovery found a node, possibly of another mesh, at these addresses.
+    /// Adds addresses found by discovery for a peer, which may belong to another mesh.
     pub fn on_discovered(
         &mut self,
         ctx: &mut Context,
@@ -178,17 +182,19 @@ impl Links {
         self.add_addresses(ctx, view, peer, addresses);
     }
 
-    /// The entry of a peer, created if there is capacity. A peer with neither link nor record is evicted for it.
+    /// Returns the entry of a peer, creating it if necessary. If the table is full, evicts a peer that has
+    /// neither a link nor a record, or returns `None` if there is no such peer.
     fn entry(&mut self, view: &View<'_>, peer: NodeId) -> Option<&mut Peer> {
         if !self.peers.contains_key(&peer) && self.peers.len() >= limit::MEMBERS_MAX {
-            let (&gone, _) =
+            let (&evicted, _) =
                 self.peers.iter().find(|(id, p)| !p.is_linked && !view.nodes.contains_key(id))?;
-            self.remove(gone);
+            self.remove(evicted);
         }
         Some(self.peers.entry(peer).or_default())
     }
 
-    /// A new address is dialled promptly, at most once a second. A known one does not change the schedule.
+    /// Adds addresses for a peer. A new address is dialled promptly, at most once a second; a known address
+    /// does not change the schedule.
     fn add_addresses(
         &mut self,
         ctx: &mut Context,
@@ -198,37 +204,39 @@ impl Links {
     ) {
         let now = ctx.now.mono;
         let Some(entry) = self.peers.get_mut(&peer) else { return };
-        let is_new = entry.add_found(addresses);
+        let is_new = entry.add_known_addresses(addresses);
         let is_unscheduled = entry.next_dial.is_none() && !entry.is_only_discovered;
         if entry.is_linked || !(is_new || is_unscheduled) {
             return;
         }
         entry.attempts = 0;
-        entry.dial_by(entry.dialled_at.map_or(now, |at| now.max(at + DIAL_AGAIN.first)));
+        entry.dial_by(entry.dialled_at.map_or(now, |at| now.max(at + DIAL_BACKOFF.initial)));
         self.unlinked.insert(peer);
-        self.next_dials = now;
+        self.next_dial_at = now;
         self.dial(ctx, view);
     }
 
-    /// A peer is provably alive, or a fellow voter: it keeps its backoff, but does not wait for a turn among the lost peers.
-    pub fn on_heard(&mut self, peer: NodeId) {
+    /// Lets a peer that is known to be alive, or is a fellow voter, bypass the rotation of lost peers. Its
+    /// backoff still applies.
+    pub fn prioritize_dial(&mut self, peer: NodeId) {
         if let Some(entry) = self.peers.get_mut(&peer)
             && let Some(at) = entry.next_dial
         {
-            entry.is_expected = true;
-            self.next_dials = self.next_dials.min(at);
+            entry.is_likely_alive = true;
+            self.next_dial_at = self.next_dial_at.min(at);
         }
     }
 
-    /// A new record has a node's addresses, and is a sign that it is alive. Whether it is linked.
+    /// Stores the addresses from a node's new record, which is also evidence that the node is alive. Returns
+    /// whether the node is linked.
     pub fn on_published(&mut self, ctx: &Context, node: NodeId, addresses: Arc<[SocketAddr]>) -> bool {
         let peer = self.peers.entry(node).or_default();
-        peer.published = addresses;
+        peer.published_addresses = addresses;
         peer.is_only_discovered = false;
         if !peer.is_linked {
-            let head_start = if ctx.me < node { Duration::ZERO } else { DIAL_SECOND };
+            let head_start = if ctx.me < node { Duration::ZERO } else { HIGHER_ID_DIAL_DELAY };
             peer.dial_by(ctx.now.mono + head_start);
-            self.next_dials = ctx.now.mono;
+            self.next_dial_at = ctx.now.mono;
             self.unlinked.insert(node);
         }
         peer.is_linked
@@ -237,21 +245,23 @@ impl Links {
     /// Keeps a link to a voter in another zone.
     pub fn pin(&mut self, ctx: &Context, node: NodeId, zone: &str, addresses: Vec<SocketAddr>) {
         let peer = self.peers.entry(node).or_default();
-        let is_new = !std::mem::replace(&mut peer.is_pinned, true) | peer.add_found(addresses);
+        let is_new = !std::mem::replace(&mut peer.is_pinned, true) | peer.add_known_addresses(addresses);
         if is_new && !peer.is_linked {
-            peer.dial_by(peer.dialled_at.map_or(ctx.now.mono, |at| ctx.now.mono.max(at + DIAL_AGAIN.first)));
-            self.next_dials = ctx.now.mono;
+            peer.dial_by(
+                peer.dialled_at.map_or(ctx.now.mono, |at| ctx.now.mono.max(at + DIAL_BACKOFF.initial)),
+            );
+            self.next_dial_at = ctx.now.mono;
             self.unlinked.insert(node);
         }
-        // A linked peer reports its zone itself, and is greeted then.
+        // A linked peer reports its own zone, and link setup is completed at that point.
         if !peer.is_linked && peer.zone.is_none() {
             self.set_zone(node, Some(zone));
         }
         self.pinned.insert(node);
     }
 
-    /// Stops seeking the pinned peers other than these.
-    pub fn keep_pinned(&mut self, kept: &BTreeSet<NodeId>) {
+    /// Unpins all peers except those in `kept`.
+    pub fn retain_pinned(&mut self, kept: &BTreeSet<NodeId>) {
         for node in self.pinned.extract_if(.., |node| !kept.contains(node)) {
             self.peers.get_mut(&node).into_iter().for_each(|peer| peer.is_pinned = false);
         }
@@ -261,87 +271,96 @@ impl Links {
         !self.pinned.is_empty()
     }
 
-    /// A node is of this zone, or of another one. Whether that is news of a peer.
-    pub fn set_zone(&mut self, node: NodeId, other: Option<&str>) -> bool {
+    /// Sets a peer's zone: `Some` for another zone, `None` for this one. Returns whether the peer is known
+    /// and its zone changed.
+    pub fn set_zone(&mut self, node: NodeId, remote_zone: Option<&str>) -> bool {
         let Some(peer) = self.peers.get_mut(&node) else { return false };
-        self.has_met_remote |= other.is_some();
-        let is_news = peer.zone.as_deref() != other;
-        if is_news {
-            peer.zone = other.map(str::to_owned);
+        self.has_seen_remote_peer |= remote_zone.is_some();
+        let has_changed = peer.zone.as_deref() != remote_zone;
+        if has_changed {
+            peer.zone = remote_zone.map(str::to_owned);
         }
-        is_news
+        has_changed
     }
 
-    /// Another set of peers may have to be dialled.
-    pub fn review_dials(&mut self, now: Mono) {
-        self.next_dials = now;
+    /// Requests a new evaluation of the dial schedule, because the set of peers to dial may have changed.
+    pub fn reschedule_dials(&mut self, now: Mono) {
+        self.next_dial_at = now;
     }
 
     /// Dials the peers that should be linked and are not.
     pub fn dial(&mut self, ctx: &mut Context, view: &View<'_>) {
-        if ctx.now.mono < self.next_dials || self.unlinked.is_empty() {
+        if ctx.now.mono < self.next_dial_at || self.unlinked.is_empty() {
             return;
         }
-        // One on scheduled links waits for a host to call.
-        if view.is_scheduled && !self.introduces_itself(ctx, view) {
+        // A node on scheduled links waits for a host to dial it.
+        if view.is_scheduled && !self.needs_first_contact(ctx, view) {
             return;
         }
-        // Between zones gateways talk, once a zone has any.
-        let speaks_remotely = view.others.speaks_remotely();
-        self.dial_who_is_due(ctx, view, speaks_remotely);
-        let next = self.unlinked.iter().filter_map(|node| self.dials_at(view, *node, speaks_remotely));
-        self.next_dials = next.min().unwrap_or(NEVER);
+        // Once a zone has gateways, only they link to other zones.
+        let links_across_zones = view.queries.links_across_zones();
+        self.dial_due_peers(ctx, view, links_across_zones);
+        let next =
+            self.unlinked.iter().filter_map(|node| self.next_dial_time(view, *node, links_across_zones));
+        self.next_dial_at = next.min().unwrap_or(NEVER);
     }
 
-    /// Whether this node is in a pass that was agreed on, and met nobody since it started: others may not know
-    /// its passes yet.
-    fn introduces_itself(&self, ctx: &Context, view: &View<'_>) -> bool {
+    /// Returns whether this node is in an agreed pass and has had no link since it started. Other nodes may
+    /// not know its passes yet, so it must dial them.
+    fn needs_first_contact(&self, ctx: &Context, view: &View<'_>) -> bool {
         let own = view.nodes.get(&ctx.me).and_then(|info| info.plan.as_ref()?.passes.as_deref());
         let now = ctx.wall();
-        !self.has_met_any() && own.into_iter().flatten().any(|pass| pass.begins <= now && now < pass.ends)
+        !self.has_ever_linked() && own.into_iter().flatten().any(|pass| pass.begins <= now && now < pass.ends)
     }
 
-    /// When a peer is dialled, if nothing new is heard of it; or when to look again.
-    fn dials_at(&self, view: &View<'_>, node: NodeId, speaks_remotely: bool) -> Option<Mono> {
-        let peer = self.peers.get(&node).filter(|peer| peer.is_wanted(speaks_remotely))?;
-        let turn = if is_lost(view, node, peer, self.is_alone()) {
-            self.next_lost[usize::from(peer.is_remote())]
+    /// Returns the earliest time at which a peer may be dialled, unless new information about it arrives.
+    fn next_dial_time(&self, view: &View<'_>, node: NodeId, links_across_zones: bool) -> Option<Mono> {
+        let peer = self.peers.get(&node).filter(|peer| peer.should_link(links_across_zones))?;
+        let rotation_at = if is_lost(view, node, peer, self.is_isolated()) {
+            self.next_lost_dial_at[usize::from(peer.is_remote())]
         } else {
             Mono(0)
         };
-        peer.next_dial.filter(|_| peer.has_address()).map(|at| at.max(turn))
+        peer.next_dial.filter(|_| peer.has_address()).map(|at| at.max(rotation_at))
     }
 
-    /// Dials peers whose turn it is. A new node record makes it a peer's turn at once, so a member
-    /// that cannot be reached and publishes one each second is dialled as often by every node that
-    /// lost it.
-    fn dial_who_is_due(&mut self, ctx: &mut Context, view: &View<'_>, speaks_remotely: bool) {
+    /// Dials the peers that are due.
+    ///
+    /// A new node record makes a peer due immediately. An unreachable member that publishes a record every
+    /// second is therefore dialled every second by each node that lost it.
+    fn dial_due_peers(&mut self, ctx: &mut Context, view: &View<'_>, links_across_zones: bool) {
         let now = ctx.now.mono;
         let due = |id: &NodeId| {
-            let peer = self.peers.get(id).filter(|peer| peer.is_wanted(speaks_remotely))?;
+            let peer = self.peers.get(id).filter(|peer| peer.should_link(links_across_zones))?;
             Some((peer.next_dial.filter(|at| *at <= now)?, *id))
         };
         let mut due: Vec<(Mono, NodeId)> = self.unlinked.iter().filter_map(due).collect();
         due.sort_unstable();
-        let is_alone = self.is_alone();
+        let is_isolated = self.is_isolated();
         for (_, node) in due {
             let Some(peer) = self.peers.get_mut(&node) else { continue };
-            let is_lost = is_lost(view, node, peer, is_alone);
-            // Gateways of other zones do not wait behind all the dead of this one.
-            let next_lost = &mut self.next_lost[usize::from(peer.is_remote())];
+            let is_lost = is_lost(view, node, peer, is_isolated);
+            // Remote peers have their own rotation, so that gateways do not wait behind this zone's dead
+            // members.
+            let next_lost = &mut self.next_lost_dial_at[usize::from(peer.is_remote())];
             if (is_lost && now < *next_lost) || !peer.has_address() {
                 continue;
             }
             if is_lost {
-                let pause = if is_alone { DIAL_ALONE.after(self.dials_alone) } else { DIAL_AGAIN.longest };
+                let pause = if is_isolated {
+                    ISOLATED_DIAL_BACKOFF.delay(self.dials_while_isolated)
+                } else {
+                    DIAL_BACKOFF.max
+                };
                 *next_lost = now + pause;
-                self.dials_alone = if is_alone { self.dials_alone.saturating_add(1) } else { 0 };
+                self.dials_while_isolated =
+                    if is_isolated { self.dials_while_isolated.saturating_add(1) } else { 0 };
             }
-            peer.is_expected = false;
+            peer.is_likely_alive = false;
             peer.attempts = peer.attempts.saturating_add(1);
             let is_last = peer.is_only_discovered && peer.attempts >= DISCOVERED_ATTEMPTS_MAX;
-            let pause = DIAL_AGAIN.after(peer.attempts);
-            let pause = if peer.is_pinned { pause.min(DIAL_PINNED_MAX) } else { pause };
+            let pause = DIAL_BACKOFF.delay(peer.attempts);
+            let pause = if peer.is_pinned { pause.min(PINNED_DIAL_DELAY_MAX) } else { pause };
             peer.next_dial = (!is_last).then(|| now + pause);
             peer.dialled_at = Some(now);
             let addresses = peer.addresses();
@@ -353,68 +372,72 @@ impl Links {
         }
     }
 
-    fn is_alone(&self) -> bool {
+    fn is_isolated(&self) -> bool {
         self.unlinked.len() == self.peers.len()
     }
 
-    /// The cause of failed dials is mended: every peer is dialled at once.
-    pub fn dial_all_again(&mut self, ctx: &mut Context, view: &View<'_>) {
-        let is_sought = |peer: &&mut Peer| peer.next_dial.is_some() || peer.is_only_discovered;
-        for peer in self.peers.values_mut().filter(|peer| !peer.is_linked).filter(is_sought) {
+    /// Resets the backoff and dials all unlinked peers immediately. Called once the cause of failed dials is
+    /// fixed.
+    pub fn redial_all(&mut self, ctx: &mut Context, view: &View<'_>) {
+        let should_dial = |peer: &&mut Peer| peer.next_dial.is_some() || peer.is_only_discovered;
+        for peer in self.peers.values_mut().filter(|peer| !peer.is_linked).filter(should_dial) {
             peer.attempts = 0;
             peer.dial_by(ctx.now.mono);
         }
-        self.next_dials = ctx.now.mono;
+        self.next_dial_at = ctx.now.mono;
         self.dial(ctx, view);
     }
 
-    /// Whether any peer was linked since this node started.
-    pub fn has_met_any(&self) -> bool {
+    /// Returns whether any peer has been linked since this node started.
+    pub fn has_ever_linked(&self) -> bool {
         self.peers.values().any(|peer| peer.was_linked)
     }
 
-    /// Those of some nodes that do not answer where they are known to be, with the addresses that were tried.
-    pub fn sought_in_vain(
+    /// Returns the peers selected by `is_missing` that did not respond to dials, with the addresses that were
+    /// tried.
+    pub fn unreachable_peers(
         &self,
         ctx: &Context,
-        is_missed: impl Fn(NodeId) -> bool,
+        is_missing: impl Fn(NodeId) -> bool,
     ) -> Vec<(NodeId, Vec<SocketAddr>)> {
-        if ctx.now.mono < ctx.began + SEEKS {
+        if ctx.now.mono < ctx.started_at + STARTUP_GRACE {
             return Vec::new();
         }
-        let unlinked = self.unlinked.iter().filter(|node| is_missed(**node));
-        let sought = unlinked.filter_map(|node| Some((*node, self.peers.get(node)?)));
-        let sought = sought.filter(|(_, peer)| peer.attempts > 0);
-        sought.map(|(node, peer)| (node, peer.addresses())).collect()
+        let unlinked = self.unlinked.iter().filter(|node| is_missing(**node));
+        let dialled = unlinked.filter_map(|node| Some((*node, self.peers.get(node)?)));
+        let dialled = dialled.filter(|(_, peer)| peer.attempts > 0);
+        dialled.map(|(node, peer)| (node, peer.addresses())).collect()
     }
 
-    /// A peer came up as a member. How often it did, each time within so long after the one before; None if
-    /// it is not known.
+    /// Records that a peer came up as a member. Returns the number of consecutive arrivals less than `within`
+    /// apart, or `None` if the peer is unknown.
     pub fn count_arrival(&mut self, now: Mono, peer: NodeId, within: Duration) -> Option<u32> {
         let peer = self.peers.get_mut(&peer)?;
-        let (before, times) = peer.came;
+        let (before, times) = peer.arrivals;
         let flaps = times > 0 && before + within > now;
-        peer.came = (now, if flaps { times.saturating_add(1) } else { 1 });
-        Some(peer.came.1)
+        peer.arrivals = (now, if flaps { times.saturating_add(1) } else { 1 });
+        Some(peer.arrivals.1)
     }
 
-    /// A node's key was revoked.
+    /// Removes a peer whose key was revoked.
     pub fn evict(&mut self, peer: NodeId) {
-        self.strangers.remove(&peer);
+        self.zone_pending.remove(&peer);
         self.remove(peer);
     }
 
-    /// There is no link to a peer any more, and none is to be sought.
+    /// Removes a peer, so that it is no longer dialled.
     pub fn remove(&mut self, peer: NodeId) {
         self.peers.remove(&peer);
         self.unlinked.remove(&peer);
     }
 }
 
-/// Whether a peer waits for its turn among all that are lost. While this node has no link, a configured peer
-/// does not: behind NAT it may be the only one that can be dialled.
-fn is_lost(view: &View<'_>, node: NodeId, peer: &Peer, is_alone: bool) -> bool {
-    let is_down = || matches!(view.others.state(node), MemberState::Down | MemberState::Left);
-    let skips_the_queue = peer.is_expected || peer.is_pinned || (is_alone && peer.is_configured);
-    !skips_the_queue && (peer.attempts >= SOUGHT || is_down())
+/// Returns whether a peer is lost, and is therefore dialled only in rotation with the other lost peers.
+///
+/// A configured peer is exempt while this node has no links: behind NAT it may be the only peer that can be
+/// dialled.
+fn is_lost(view: &View<'_>, node: NodeId, peer: &Peer, is_isolated: bool) -> bool {
+    let is_down = || matches!(view.queries.state(node), MemberState::Down | MemberState::Left);
+    let skips_the_queue = peer.is_likely_alive || peer.is_pinned || (is_isolated && peer.is_configured);
+    !skips_the_queue && (peer.attempts >= LOST_AFTER_ATTEMPTS || is_down())
 }

@@ -1,9 +1,9 @@
-//! Nodes on scheduled links, as those on land see them: who dials them when, and what
-//! their silence means.
+//! Tracks nodes on scheduled links from the point of view of ground nodes: which hosts dial them, when, and
+//! whether they are overdue or lost.
 //!
-//! A node on scheduled links is no member of SWIM. Of the stations that see it and live,
-//! the first [`HOSTS`] by rendezvous link to it, looked at anew at each reallocation.
-//! What its silence means is said by [`crate::standing`].
+//! Nodes on scheduled links do not take part in SWIM. Among the live stations that can see such a node, the
+//! first [`HOSTS`] by rendezvous hashing link to it. The choice is re-evaluated at each reallocation.
+//! [`crate::standing`] interprets a node's silence.
 
 mod contacts;
 
@@ -22,36 +22,36 @@ use orbweave_state::membership::MemberState;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Hosts that a node on scheduled links has at once.
+/// Maximum number of hosts that a node on scheduled links is attached to at a time.
 pub const HOSTS: usize = 3;
-/// Nodes on scheduled links, and stations, that are watched.
+/// Maximum number of tracked nodes on scheduled links, and of tracked ground stations.
 pub(crate) const FLEET_MAX: usize = 16_384;
-/// After a longer gap between two looks nobody's silence counts.
-const GAP_MAX: Duration = Duration::from_secs(120);
-/// How far ahead the next contact of a dark node is sought.
-const AHEAD: Duration = Duration::from_secs(6 * 3_600);
+/// Maximum gap between two evaluations. Silence during a longer gap is not counted against any node.
+const OBSERVATION_GAP_MAX: Duration = Duration::from_secs(120);
+/// How far ahead to search for the next contact of a dark node.
+const CONTACT_LOOKAHEAD: Duration = Duration::from_secs(6 * 3_600);
 
-/// What this node knows of scheduled links.
+/// The known nodes on scheduled links and ground stations.
 #[derive(Debug, Default)]
 pub(super) struct Fleet {
-    /// Others on scheduled links.
-    scheduled: BTreeMap<NodeId, Scheduled>,
-    /// Nodes that such ones pass over, this one too.
+    /// Other nodes on scheduled links.
+    scheduled: BTreeMap<NodeId, ScheduledNode>,
+    /// Ground stations, including this node if it is one.
     stations: BTreeMap<NodeId, GroundStation>,
-    /// The last moment that was looked at.
-    looked: Wall,
-    /// When it was looked last which agreed passes begin.
-    met: Wall,
+    /// Start of the last reallocation period that was evaluated.
+    last_evaluated: Wall,
+    /// When this node last checked for agreed passes that have started.
+    last_pass_check: Wall,
 }
 
-/// Another node on scheduled links.
+/// The state of another node on scheduled links.
 #[derive(Debug)]
-struct Scheduled {
+struct ScheduledNode {
     chart: Chart,
     silence: Silence,
     standing: Standing,
-    /// When somebody could reach it last, where another would stand in for it.
-    reached: Option<Wall>,
+    /// When the node was last in reach of any station. Tracked only if a surrogate could replace it.
+    last_reachable: Option<Wall>,
 }
 
 impl Fleet {
@@ -59,28 +59,28 @@ impl Fleet {
         self.scheduled.len().max(self.stations.len())
     }
 
-    pub fn has(&self, node: NodeId) -> bool {
+    pub fn is_scheduled(&self, node: NodeId) -> bool {
         self.scheduled.contains_key(&node)
     }
 
-    fn forget(&mut self, node: NodeId) {
+    fn remove(&mut self, node: NodeId) {
         self.scheduled.remove(&node);
         self.stations.remove(&node);
     }
 
-    fn knows(&self, node: NodeId) -> bool {
-        self.has(node) || self.stations.contains_key(&node)
+    fn contains(&self, node: NodeId) -> bool {
+        self.is_scheduled(node) || self.stations.contains_key(&node)
     }
 
-    /// The stations that are alive in this node's view.
+    /// Returns the stations that this node considers alive.
     fn live_stations(&self, is_alive: impl Fn(NodeId) -> bool) -> Vec<(NodeId, &GroundStation)> {
         let all = self.stations.iter().map(|(node, station)| (*node, station));
         all.filter(|(node, _)| is_alive(*node)).collect()
     }
 }
 
-impl Scheduled {
-    /// Whether one of these stations can hear it at a moment.
+impl ScheduledNode {
+    /// Returns whether the node is visible to one of `stations`, or in an agreed pass, at time `at`.
     fn in_reach(&self, at: Wall, stations: &[(NodeId, &GroundStation)]) -> bool {
         let seen = |satellite: &Satellite| {
             satellite
@@ -90,86 +90,89 @@ impl Scheduled {
         self.chart.satellite.as_ref().is_some_and(seen) || self.chart.pass_at(at).is_some()
     }
 
-    /// When it was there last: heard, or in reach of one of these stations, unless it is missed.
+    /// Returns when the node was last seen or in reach of one of `stations`. For an overdue or lost node,
+    /// being in reach does not count.
     fn last_in_reach(&self, now: Wall, stations: &[(NodeId, &GroundStation)]) -> Wall {
-        let heard = self.silence.heard();
+        let last_seen = self.silence.heard();
         if self.standing != Standing::Well {
-            return heard;
+            return last_seen;
         }
         if self.in_reach(now, stations) {
             return now;
         }
         let before = || {
             let step = SAMPLE.as_millis() as usize;
-            let mut moments = (heard.0..now.0).rev().step_by(step).take(SAMPLES_MAX as usize).map(Wall);
-            moments.find(|at| self.in_reach(*at, stations)).unwrap_or(heard)
+            let mut moments = (last_seen.0..now.0).rev().step_by(step).take(SAMPLES_MAX as usize).map(Wall);
+            moments.find(|at| self.in_reach(*at, stations)).unwrap_or(last_seen)
         };
-        self.reached.unwrap_or_else(before).max(heard)
+        self.last_reachable.unwrap_or_else(before).max(last_seen)
     }
 
-    /// Whether this node, `me`, is one of its hosts now.
+    /// Returns whether `me` is one of the hosts of `node` at `moment`.
     fn is_hosted_by(
         &self,
         (me, node): (NodeId, NodeId),
         view: &View<'_>,
         moment: &Moment,
-        mine: Option<&GroundStation>,
+        own_station: Option<&GroundStation>,
         stations: &[(NodeId, &GroundStation)],
     ) -> bool {
         let is_first = |all: &mut dyn Iterator<Item = NodeId>| {
             rank::is_placer(me, &node.short(), 0, all, HOSTS, |_| true)
         };
         if let Some(pass) = self.chart.pass_at(moment.wall()) {
-            return pass.host.map_or_else(|| is_first(&mut view.others.alive()), |host| host == me);
+            return pass.host.map_or_else(|| is_first(&mut view.queries.alive()), |host| host == me);
         }
         if self.chart.is_over(moment.wall()) {
-            // It may have new passes, of which nobody heard: it is tried once a minute.
-            let turn = moment.wall().0 / SAMPLE.as_millis() as u64;
-            return turn.is_multiple_of(4) && is_first(&mut view.others.alive());
+            // The node may have new passes that the mesh does not know of, so dial it once a minute.
+            let sample_index = moment.wall().0 / SAMPLE.as_millis() as u64;
+            return sample_index.is_multiple_of(4) && is_first(&mut view.queries.alive());
         }
         let position = self.chart.satellite.as_ref().and_then(|s| s.whereabouts(moment));
-        let (Some(mine), Some(position)) = (mine, position) else { return false };
-        if mine.range_if_seen(position).is_none() {
+        let (Some(own_station), Some(position)) = (own_station, position) else { return false };
+        if own_station.range_if_seen(position).is_none() {
             return false;
         }
-        let see = stations.iter().filter(|(_, station)| station.range_if_seen(position).is_some());
-        is_first(&mut see.map(|(host, _)| *host))
+        let visible = stations.iter().filter(|(_, station)| station.range_if_seen(position).is_some());
+        is_first(&mut visible.map(|(host, _)| *host))
     }
 }
 
 impl Links {
-    /// How many nodes on scheduled links, or stations, are known.
+    /// Returns the number of known nodes on scheduled links or of ground stations, whichever is larger.
     pub fn fleet_len(&self) -> usize {
         self.fleet.len()
     }
 
-    /// The others on scheduled links.
+    /// Returns the other nodes on scheduled links.
     pub fn scheduled(&self) -> impl Iterator<Item = NodeId> {
         self.fleet.scheduled.keys().copied()
     }
 
-    /// Whether another node is on scheduled links.
+    /// Returns whether another node is on scheduled links.
     pub fn is_scheduled(&self, node: NodeId) -> bool {
-        self.fleet.has(node)
+        self.fleet.is_scheduled(node)
     }
 
-    /// A node's record expired.
-    pub fn forget_plan(&mut self, node: NodeId) {
-        self.fleet.forget(node);
+    /// Removes the link plan of a node whose record expired.
+    pub fn remove_plan(&mut self, node: NodeId) {
+        self.fleet.remove(node);
     }
 
-    /// A node record came: its author may be on scheduled links. Any member may say so of itself: it is
-    /// not probed then, and its claims hold for as long as its record.
+    /// Updates the fleet from the link plan in a node record.
+    ///
+    /// Any member may declare that it is on scheduled links. It is then not probed, and its claims count for
+    /// as long as its record is valid.
     pub fn on_plan(
         &mut self,
         ctx: &mut Context,
         view: &View<'_>,
         node: NodeId,
-        (info, heard): (&NodeInfo, Wall),
+        (info, last_seen): (&NodeInfo, Wall),
     ) {
         let chart = info.plan.as_ref().and_then(|plan| plan.chart(&node.short()).ok());
-        let Some(chart) = chart.filter(|_| self.fleet.len() < FLEET_MAX || self.fleet.knows(node)) else {
-            return self.fleet.forget(node);
+        let Some(chart) = chart.filter(|_| self.fleet.len() < FLEET_MAX || self.fleet.contains(node)) else {
+            return self.fleet.remove(node);
         };
         match &chart.station {
             Some(station) => drop(self.fleet.stations.insert(node, station.clone())),
@@ -182,43 +185,48 @@ impl Links {
         let since = ctx.wall();
         let before = self.fleet.scheduled.get(&node);
         let standing = before.map_or(Standing::Well, |before| before.standing);
-        // Its silence since an older record counts on if this node watched it.
+        // If the record is not newer, keep counting the silence observed so far.
         let silence = match before {
-            Some(before) if before.silence.heard() >= heard => before.silence,
-            // News may be old: nobody watched for what it owes since then.
-            _ => Silence::new(heard, since),
+            Some(before) if before.silence.heard() >= last_seen => before.silence,
+            // The record may be old, but silence counts only from now, when this node starts observing.
+            _ => Silence::new(last_seen, since),
         };
-        let reached = before.and_then(|before| before.reached);
-        self.fleet.scheduled.insert(node, Scheduled { chart, silence, standing, reached });
-        self.review_standing(ctx, view, node);
+        let reached = before.and_then(|before| before.last_reachable);
+        self.fleet
+            .scheduled
+            .insert(node, ScheduledNode { chart, silence, standing, last_reachable: reached });
+        self.update_standing(ctx, view, node);
     }
 
-    /// Looks at everybody on scheduled links, at each reallocation.
+    /// Dials nodes on scheduled links that this node should host, and updates their standing at each
+    /// reallocation.
     pub fn tick_fleet(&mut self, ctx: &mut Context, view: &View<'_>) {
         if view.is_scheduled || self.fleet.scheduled.is_empty() {
             return;
         }
         let now = ctx.wall();
-        self.meet_who_comes(ctx, view, now);
+        self.dial_starting_passes(ctx, view, now);
         let at = allocation(now).begins;
-        if at == self.fleet.looked {
+        if at == self.fleet.last_evaluated {
             return;
         }
-        // A clock that was set, or a process that stood still: nobody's silence was watched.
-        let is_watched = self.fleet.looked + GAP_MAX >= at && at > self.fleet.looked;
-        self.fleet.looked = at;
-        let is_doubtful = !is_watched || !view.is_sure;
+        // After a clock change or a process freeze, the elapsed time was not observed and does not count as
+        // silence.
+        let is_watched =
+            self.fleet.last_evaluated + OBSERVATION_GAP_MAX >= at && at > self.fleet.last_evaluated;
+        self.fleet.last_evaluated = at;
+        let is_doubtful = !is_watched || !view.is_membership_reliable;
         let me = ctx.me;
-        let stations = self.fleet.live_stations(|node| node == me || view.others.is_alive(node));
-        let mine = self.fleet.stations.get(&me);
+        let stations = self.fleet.live_stations(|node| node == me || view.queries.is_alive(node));
+        let own_station = self.fleet.stations.get(&me);
         let moment = Moment::at(at);
         let (mut dial, mut silences, mut reached) = (Vec::new(), Vec::new(), Vec::new());
         for (&node, other) in &self.fleet.scheduled {
             let is_linked = self.is_linked(node);
-            if !is_linked && other.is_hosted_by((me, node), view, &moment, mine, &stations) {
+            if !is_linked && other.is_hosted_by((me, node), view, &moment, own_station, &stations) {
                 dial.push(node);
             }
-            if view.others.may_be_covered(node) {
+            if view.queries.may_have_surrogates(node) {
                 reached.push((node, if is_linked { now } else { other.last_in_reach(now, &stations) }));
             }
             let mut silence = other.silence;
@@ -234,11 +242,11 @@ impl Links {
             if let Some(other) = self.fleet.scheduled.get_mut(&node) {
                 other.silence = silence;
             }
-            self.review_standing(ctx, view, node);
+            self.update_standing(ctx, view, node);
         }
         for (node, at) in reached {
             if let Some(other) = self.fleet.scheduled.get_mut(&node) {
-                other.reached = Some(at);
+                other.last_reachable = Some(at);
             }
             self.changes.touched.insert(node);
         }
@@ -248,11 +256,12 @@ impl Links {
         }
     }
 
-    /// Dials those whose agreed pass began since the last tick: by the next reallocation it may be over.
-    fn meet_who_comes(&mut self, ctx: &mut Context, view: &View<'_>, now: Wall) {
-        let since = std::mem::replace(&mut self.fleet.met, now);
+    /// Dials the nodes whose agreed pass started since the last tick. The pass may be over by the next
+    /// reallocation.
+    fn dial_starting_passes(&mut self, ctx: &mut Context, view: &View<'_>, now: Wall) {
+        let since = std::mem::replace(&mut self.fleet.last_pass_check, now);
         let moment = Moment::at(now);
-        let is_due = |(node, other): &(&NodeId, &Scheduled)| {
+        let is_due = |(node, other): &(&NodeId, &ScheduledNode)| {
             other.chart.pass_at(now).is_some_and(|pass| pass.begins > since)
                 && !self.is_linked(**node)
                 && other.is_hosted_by((ctx.me, **node), view, &moment, None, &[])
@@ -264,8 +273,8 @@ impl Links {
         }
     }
 
-    /// Tells people what became of a node on scheduled links, if that changed.
-    fn review_standing(&mut self, ctx: &mut Context, view: &View<'_>, node: NodeId) {
+    /// Updates the standing of a node on scheduled links, and emits an event if it changed.
+    fn update_standing(&mut self, ctx: &mut Context, view: &View<'_>, node: NodeId) {
         let Some(other) = self.fleet.scheduled.get_mut(&node) else { return };
         let standing = other.silence.standing();
         let before = std::mem::replace(&mut other.standing, standing);
@@ -273,10 +282,10 @@ impl Links {
             return;
         }
         let lasted = other.silence.lasted().as_secs() / 60;
-        let name = view.others.name(node);
-        let why = format!("it was in reach for {lasted} minutes, and was not heard");
+        let name = view.queries.name(node);
+        let why = format!("it was in reach for {lasted} minutes without making contact");
         let event = match standing {
-            Standing::Well => Event::new(EventKind::MemberUp, format!("{name} was heard")),
+            Standing::Well => Event::new(EventKind::MemberUp, format!("{name} made contact")),
             Standing::Overdue => {
                 Event::new(EventKind::MemberSuspect, format!("{name} is overdue")).because(why)
             }
@@ -289,26 +298,27 @@ impl Links {
         self.changes.lost.push((node, standing == Standing::Lost));
     }
 
-    /// How long a node on scheduled links has been out of everybody's reach; `None` if it is not,
-    /// and where nobody would stand in for it.
-    pub fn dark_for(&self, now: Wall, node: NodeId) -> Option<Duration> {
-        let reached = self.fleet.scheduled.get(&node)?.reached?;
+    /// Returns how long a node on scheduled links has been out of reach of all stations. Returns `None` if it
+    /// is in reach, or if no surrogate could replace it.
+    pub fn dark_duration(&self, now: Wall, node: NodeId) -> Option<Duration> {
+        let reached = self.fleet.scheduled.get(&node)?.last_reachable?;
         let away = Duration::from_millis(now.0.saturating_sub(reached.0));
         (away > SAMPLE).then_some(away)
     }
 
-    /// Nothing that happened meanwhile was watched.
+    /// Marks the time since the last evaluation as unobserved, so that it does not count as silence.
     pub fn reset_fleet(&mut self) {
-        self.fleet.looked = Wall(0);
+        self.fleet.last_evaluated = Wall(0);
     }
 
-    /// Whether a node on scheduled links is lost; `None` for any other node.
+    /// Returns whether a node on scheduled links is lost, or `None` for any other node.
     pub fn is_lost(&self, node: NodeId) -> Option<bool> {
         self.fleet.scheduled.get(&node).map(|other| other.standing == Standing::Lost)
     }
 
-    /// What a node on scheduled links is; `None` for any other. Seeking the next contact
-    /// costs milliseconds: for people, not for decisions.
+    /// Returns the state of a node on scheduled links, or `None` for any other node.
+    ///
+    /// Searching for the next contact takes milliseconds, so use this for reports only, not for decisions.
     pub fn scheduled_state(
         &self,
         ctx: &Context,
@@ -316,25 +326,26 @@ impl Links {
         node: NodeId,
     ) -> Option<MemberState> {
         let other = self.fleet.scheduled.get(&node)?;
-        // That there is a link means little: where no radio tells that a contact is over, it stands until
+        // An open link proves little: unless the radio reports the end of a contact, the link stays up until
         // it has been idle for minutes.
         let last_seen = self.last_seen(node).filter(|_| self.is_linked(node));
         Some(match other.standing {
             Standing::Lost => MemberState::Down,
             Standing::Overdue => MemberState::Overdue,
             Standing::Well if last_seen.is_some_and(|at| at + SAMPLE > ctx.now.mono) => MemberState::Alive,
-            Standing::Well => darkness(ctx.wall(), other, &self.fleet.live_stations(is_alive)),
+            Standing::Well => predicted_state(ctx.wall(), other, &self.fleet.live_stations(is_alive)),
         })
     }
 }
 
-/// Looks ahead for the next contact, at each call: with hundreds of dark satellites that takes tenths of a
-/// second.
-fn darkness(now: Wall, node: &Scheduled, stations: &[(NodeId, &GroundStation)]) -> MemberState {
+/// Returns `Alive` if the node is in reach, and otherwise `Dark` with the time of its next contact.
+///
+/// The search is not cached. With hundreds of dark satellites it takes tenths of a second in total.
+fn predicted_state(now: Wall, node: &ScheduledNode, stations: &[(NodeId, &GroundStation)]) -> MemberState {
     if node.in_reach(now, stations) {
         return MemberState::Alive;
     }
     let step = SAMPLE.as_millis() as usize;
-    let mut ahead = (now.0..(now + AHEAD).0).step_by(step).map(Wall);
+    let mut ahead = (now.0..(now + CONTACT_LOOKAHEAD).0).step_by(step).map(Wall);
     MemberState::Dark { until: ahead.find(|at| node.in_reach(*at, stations)) }
 }

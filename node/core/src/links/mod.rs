@@ -1,5 +1,5 @@
-//! Links to other nodes: which there are, [whom to dial](dialling) and when, and what the silence of nodes on
-//! [scheduled links](fleet) means.
+//! Tracks links to other nodes, decides [which peers to dial](dialling) and when, and interprets the silence
+//! of nodes on [scheduled links](fleet).
 
 mod attachment;
 mod dialling;
@@ -15,36 +15,36 @@ use orbweave_scheduler::coordinate::Coordinate;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// What this node knows of its ways to others.
+/// The state of this node's links to its peers.
 pub(crate) struct Links {
     peers: BTreeMap<NodeId, Peer>,
-    /// Of those, the ones without a link.
+    /// Known peers that have no link.
     unlinked: BTreeSet<NodeId>,
     /// Voters in other zones that this node depends on.
     pinned: BTreeSet<NodeId>,
-    /// None of them is dialled before.
-    next_dials: Mono,
-    /// When one of those that are lost is dialled next: of this zone, and of others.
-    next_lost: [Mono; 2],
-    /// How often one of those was dialled since there was a link.
-    dials_alone: u32,
-    /// Linked peers whose zone is not known yet, since when, and whether they were linked before.
-    strangers: BTreeMap<NodeId, (Mono, bool)>,
-    /// Whether a peer of another zone was ever met.
-    has_met_remote: bool,
-    /// Where this node is on the map of round trips.
+    /// The earliest time at which any peer may need to be dialled.
+    next_dial_at: Mono,
+    /// The earliest time for the next dial of a lost peer: `[in this zone, in other zones]`.
+    next_lost_dial_at: [Mono; 2],
+    /// Number of dials of lost peers since this node last had any link.
+    dials_while_isolated: u32,
+    /// Linked peers whose zone is not known yet, with the time of linking and whether it was a reconnection.
+    zone_pending: BTreeMap<NodeId, (Mono, bool)>,
+    /// Whether this node has ever known a peer in another zone.
+    has_seen_remote_peer: bool,
+    /// This node's network coordinate, from which round-trip times are estimated.
     coordinate: Coordinate,
     fleet: Fleet,
     attachment: Attachment,
     changes: Changes,
 }
 
-/// What others have to look at after links changed something.
+/// Changes to links that other subsystems must react to.
 #[derive(Debug, Default)]
 pub(crate) struct Changes {
-    /// Nodes whose claims may count otherwise now.
+    /// Nodes whose claims must be re-evaluated.
     pub touched: BTreeSet<NodeId>,
-    /// Nodes on scheduled links that became lost (`true`), or are not any more.
+    /// Nodes on scheduled links whose standing changed, each with whether it is now lost.
     pub lost: Vec<(NodeId, bool)>,
 }
 
@@ -54,11 +54,11 @@ impl Links {
             peers: BTreeMap::new(),
             unlinked: BTreeSet::new(),
             pinned: BTreeSet::new(),
-            next_dials: now,
-            next_lost: [now; 2],
-            dials_alone: 0,
-            strangers: BTreeMap::new(),
-            has_met_remote: false,
+            next_dial_at: now,
+            next_lost_dial_at: [now; 2],
+            dials_while_isolated: 0,
+            zone_pending: BTreeMap::new(),
+            has_seen_remote_peer: false,
             coordinate: Coordinate::default(),
             fleet: Fleet::default(),
             attachment: Attachment::default(),
@@ -66,12 +66,12 @@ impl Links {
         }
     }
 
-    /// What changed since this was asked last.
+    /// Returns and clears the changes since the last call.
     pub fn take_changes(&mut self) -> Changes {
         std::mem::take(&mut self.changes)
     }
 
-    /// How many peers are known.
+    /// Returns the number of known peers.
     pub fn len(&self) -> usize {
         self.peers.len()
     }
@@ -80,35 +80,40 @@ impl Links {
         self.peers.get(&peer).is_some_and(|peer| peer.is_linked)
     }
 
-    /// The round trip to a peer, as it was measured last.
+    /// Returns the last measured round-trip time to a peer.
     pub fn rtt(&self, peer: NodeId) -> Option<Duration> {
         self.peers.get(&peer)?.rtt
     }
 
-    /// When a peer was heard last, apart from its heartbeats.
+    /// Returns when a peer was last seen, not counting heartbeats.
     pub fn last_seen(&self, peer: NodeId) -> Option<Mono> {
         self.peers.get(&peer)?.last_seen
     }
 
-    /// Whether a peer is of another zone. Asked for each datagram, and mostly there is none.
+    /// Returns whether a peer is in another zone. Called for every datagram, so it has a fast path for meshes
+    /// with a single zone.
     pub fn is_remote(&self, peer: NodeId) -> bool {
-        self.has_met_remote && self.peers.get(&peer).is_some_and(Peer::is_remote)
+        self.has_seen_remote_peer && self.peers.get(&peer).is_some_and(Peer::is_remote)
     }
 
-    /// Linked peers of this zone, and those whose zone is not known yet, without those on scheduled links.
+    /// Returns the linked peers in this zone or in an unknown zone, excluding those on scheduled links.
     pub fn linked(&self) -> impl Iterator<Item = NodeId> {
-        let here = |(id, p): &(&NodeId, &Peer)| p.is_linked && !p.is_remote() && !self.fleet.has(**id);
-        self.peers.iter().filter(here).map(|(id, _)| *id)
+        let is_local =
+            |(id, p): &(&NodeId, &Peer)| p.is_linked && !p.is_remote() && !self.fleet.is_scheduled(**id);
+        self.peers.iter().filter(is_local).map(|(id, _)| *id)
     }
 
-    /// Linked peers of other zones.
+    /// Returns the linked peers in other zones.
     pub fn linked_remote(&self) -> impl Iterator<Item = NodeId> {
         self.peers.iter().filter(|(_, peer)| peer.is_linked && peer.is_remote()).map(|(id, _)| *id)
     }
 
-    /// Linked peers that are on scheduled links.
+    /// Returns the linked peers that are on scheduled links.
     pub fn linked_scheduled(&self) -> impl Iterator<Item = NodeId> {
-        self.peers.iter().filter(|(id, peer)| peer.is_linked && self.fleet.has(**id)).map(|(id, _)| *id)
+        self.peers
+            .iter()
+            .filter(|(id, peer)| peer.is_linked && self.fleet.is_scheduled(**id))
+            .map(|(id, _)| *id)
     }
 
     pub fn coordinate(&self) -> Coordinate {
@@ -119,25 +124,27 @@ impl Links {
         self.coordinate = coordinate;
     }
 
-    /// A round trip to a peer at this place was measured: it tells this node where it is itself.
-    pub fn observe(&mut self, place: &Coordinate, rtt_us: u32, nodes: [NodeId; 2]) {
-        self.coordinate.observe(place, rtt_us, nodes);
+    /// Updates this node's network coordinate from a measured round-trip time to a peer at `peer_coordinate`.
+    pub fn observe(&mut self, peer_coordinate: &Coordinate, rtt_us: u32, nodes: [NodeId; 2]) {
+        self.coordinate.observe(peer_coordinate, rtt_us, nodes);
     }
 
-    /// A peer is linked, maybe `again`, and its zone is not known yet.
-    pub fn add_stranger(&mut self, peer: NodeId, now: Mono, again: bool) {
-        self.strangers.insert(peer, (now, again));
+    /// Records a linked peer whose zone is not known yet.
+    pub fn add_zone_pending(&mut self, peer: NodeId, now: Mono, is_reconnect: bool) {
+        self.zone_pending.insert(peer, (now, is_reconnect));
     }
 
-    /// The zone of a peer is known. Whether it was linked before, if it was a stranger.
-    pub fn remove_stranger(&mut self, peer: NodeId) -> Option<bool> {
-        self.strangers.remove(&peer).map(|(_, again)| again)
+    /// Stops waiting for a peer's zone. Returns whether its link is a reconnection, or `None` if its zone was
+    /// not pending.
+    pub fn remove_zone_pending(&mut self, peer: NodeId) -> Option<bool> {
+        self.zone_pending.remove(&peer).map(|(_, is_reconnect)| is_reconnect)
     }
 
-    /// Strangers that were linked for so long, and whether they were linked before.
-    pub fn take_strangers(&mut self, now: Mono, after: Duration) -> Vec<(NodeId, bool)> {
-        let due = self.strangers.extract_if(.., |_, (since, _)| *since + after <= now);
-        due.map(|(peer, (_, again))| (peer, again)).collect()
+    /// Removes and returns the peers whose zone is still unknown after `timeout`, each with whether its link
+    /// is a reconnection.
+    pub fn take_expired_zone_pending(&mut self, now: Mono, timeout: Duration) -> Vec<(NodeId, bool)> {
+        let due = self.zone_pending.extract_if(.., |_, (since, _)| *since + timeout <= now);
+        due.map(|(peer, (_, is_reconnect))| (peer, is_reconnect)).collect()
     }
 }
 

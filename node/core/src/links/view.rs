@@ -1,4 +1,4 @@
-//! What links ask of the rest of the node. They read it, and change nothing of it.
+//! The read-only view that links have of the rest of the node.
 
 use crate::node_info::NodeInfo;
 use orbweave_model::NodeId;
@@ -6,29 +6,29 @@ use orbweave_state::membership::MemberState;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The rest of the node at this moment.
+/// The current state of the rest of the node, as needed by links.
 pub(crate) struct View<'a> {
-    /// All nodes of this zone.
+    /// All nodes in this zone.
     pub nodes: &'a BTreeMap<NodeId, Arc<NodeInfo>>,
-    /// Whether this node itself is on scheduled links.
+    /// Whether this node is on scheduled links.
     pub is_scheduled: bool,
-    /// Whether this node knows its zone, and does not doubt that it sees others as they are.
-    pub is_sure: bool,
-    /// Whether this node may only ask for a new certificate.
+    /// Whether this node has learned its zone's members and is not in self-doubt.
+    pub is_membership_reliable: bool,
+    /// Whether this node's certificate has expired, so that it may only request a renewal.
     pub may_only_renew: bool,
-    pub others: &'a dyn Others,
+    pub queries: &'a dyn LinkQueries,
 }
 
-/// Members, and what costs a look at other parts and is seldom needed.
-pub(crate) trait Others {
+/// Queries that links make of membership and other subsystems, computed on demand.
+pub(crate) trait LinkQueries {
     fn state(&self, node: NodeId) -> MemberState;
-    /// The members that are alive, this node too.
+    /// Returns the live members, including this node.
     fn alive(&self) -> Box<dyn Iterator<Item = NodeId> + '_>;
     fn is_alive(&self, node: NodeId) -> bool;
-    /// A node's name for people.
+    /// Returns a node's display name.
     fn name(&self, node: NodeId) -> String;
-    /// Whether it falls to this node to talk with other zones.
-    fn speaks_remotely(&self) -> bool;
-    /// Whether others run some work of a node while that is out of reach.
-    fn may_be_covered(&self, node: NodeId) -> bool;
+    /// Returns whether this node is responsible for linking to other zones.
+    fn links_across_zones(&self) -> bool;
+    /// Returns whether surrogates run some of a node's replicas while it is out of reach.
+    fn may_have_surrogates(&self, node: NodeId) -> bool;
 }

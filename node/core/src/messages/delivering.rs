@@ -1,7 +1,7 @@
-//! Messages that instances of this node get, and what these say of them.
+//! Delivers messages to local instances and handles the results.
 
-use super::view::{Known, View};
-use super::waiting::{Held, Stage};
+use super::view::{View, WorkloadStatus};
+use super::waiting::{QueuedMessage, Stage};
 use super::{MessageOutput, Messages, Target, Timer, seen};
 use crate::common::Backoff;
 use crate::context::Context;
@@ -10,62 +10,63 @@ use crate::messaging::{Address, Delivery, DeliveryId, Message};
 use orbweave_model::{InstanceId, Mono};
 use std::time::Duration;
 
-/// Messages that the instances of one workload have at once on one node.
-const GIVEN_MAX: usize = 64;
-/// Between two attempts to deliver a message that is refused.
-const RETRY: Backoff = Backoff { first: Duration::from_secs(1), longest: Duration::from_secs(60) };
-/// People are told of a message that was refused so often in a row.
-const REFUSALS_TOLD: u32 = 3;
-/// A specification may come after the messages that it asks for: so often these are looked at again, over three
-/// minutes, before this node believes that nobody here wants them.
-const UNWANTED_LOOKS: u32 = 8;
-/// An instance that says nothing for so long after the time of a call has lost the message.
-const MARGIN: Duration = Duration::from_secs(30);
+/// Maximum number of concurrent deliveries to one workload on one node.
+const ACTIVE_DELIVERIES_MAX: usize = 64;
+/// Backoff between attempts to deliver a rejected message.
+const RETRY: Backoff = Backoff { initial: Duration::from_secs(1), max: Duration::from_secs(60) };
+/// Number of consecutive rejections of a message after which an event is emitted.
+const REPORT_AFTER_REFUSALS: u32 = 3;
+/// Number of times, over about three minutes, that a message is rechecked if its target does not subscribe to
+/// it. The specification may arrive after the message.
+const SUBSCRIPTION_CHECKS_MAX: u32 = 8;
+/// Time added to the call timeout before a delivery with no result is considered lost.
+const DELIVERY_TIMEOUT_MARGIN: Duration = Duration::from_secs(30);
 
-/// A message that an instance has.
+/// A delivery that a local instance is processing.
 #[derive(Debug)]
-pub(super) struct Given {
+pub(super) struct ActiveDelivery {
     number: u64,
     target: Target,
-    /// It is taken for lost then.
-    until: Mono,
+    /// When the delivery is considered lost.
+    deadline: Mono,
 }
 
 impl Messages {
-    /// Gives messages to instances of this node, the most urgent first.
-    pub(super) fn deliver_here(&mut self, ctx: &mut Context, view: &View<'_>) {
-        for (target, instances) in self.ways.here() {
-            // More would wait for a turn, and count as refused when that takes long.
-            let calls = target.workload().map_or(1, |workload| view.others.concurrency(workload)) as usize;
-            let most = calls.saturating_mul(instances.len()).clamp(1, GIVEN_MAX);
-            while self.busy.get(&target).is_none_or(|given| *given < most)
+    /// Delivers ready messages to local instances, most urgent first.
+    pub(super) fn deliver_locally(&mut self, ctx: &mut Context, view: &View<'_>) {
+        for (target, instances) in self.routing.local_targets() {
+            // Further deliveries would wait for a permit, and count as rejected if the wait is too long.
+            let calls = target.workload().map_or(1, |workload| view.queries.concurrency(workload)) as usize;
+            let limit = calls.saturating_mul(instances.len()).clamp(1, ACTIVE_DELIVERIES_MAX);
+            while self.active_per_target.get(&target).is_none_or(|active| *active < limit)
                 && let Some((_, number)) =
-                    self.waiting.ready().get(&target).and_then(|places| places.first()).copied()
+                    self.queue.ready().get(&target).and_then(|places| places.first()).copied()
             {
-                let is_for_it =
-                    self.waiting.get(number).is_some_and(|held| view.may_get(&target, &held.message));
-                if is_for_it {
-                    self.give(ctx, view, number, &target, &instances);
+                let is_subscribed =
+                    self.queue.get(number).is_some_and(|queued| view.may_receive(&target, &queued.message));
+                if is_subscribed {
+                    self.start_delivery(ctx, view, number, &target, &instances);
                 } else {
-                    self.look_again(ctx, number, &target);
+                    self.retry_unsubscribed(ctx, number, &target);
                 }
             }
         }
     }
 
-    /// A message is not for this workload by what its specification says now.
-    fn look_again(&mut self, ctx: &mut Context, number: u64, target: &Target) {
-        match self.waiting.leg(number, target) {
-            Some(leg) if leg.refusals < UNWANTED_LOOKS => {
+    /// Schedules another check of a message that its target does not subscribe to, or drops the target after
+    /// too many checks.
+    fn retry_unsubscribed(&mut self, ctx: &mut Context, number: u64, target: &Target) {
+        match self.queue.target_state_mut(number, target) {
+            Some(leg) if leg.refusals < SUBSCRIPTION_CHECKS_MAX => {
                 leg.refusals += 1;
-                let after = RETRY.after(leg.refusals - 1);
-                self.rest(ctx, number, target, after);
+                let after = RETRY.delay(leg.refusals - 1);
+                self.schedule_attempt(ctx, number, target, after);
             }
-            _ => self.waiting.conclude(ctx, number, target),
+            _ => self.queue.remove_target(ctx, number, target),
         }
     }
 
-    fn give(
+    fn start_delivery(
         &mut self,
         ctx: &mut Context,
         view: &View<'_>,
@@ -73,68 +74,77 @@ impl Messages {
         target: &Target,
         instances: &[(u32, InstanceId)],
     ) {
-        let turn = self.deliveries as usize % instances.len().max(1);
-        let (Some(&(slot, instance)), Some(workload)) = (instances.get(turn), target.workload()) else {
+        let index = self.delivery_count as usize % instances.len().max(1);
+        let (Some(&(slot, instance)), Some(workload)) = (instances.get(index), target.workload()) else {
             return;
         };
-        let Some(Held { message, .. }) = self.waiting.get(number) else { return };
-        self.deliveries += 1;
-        let id = DeliveryId(self.deliveries);
+        let Some(QueuedMessage { message, .. }) = self.queue.get(number) else { return };
+        self.delivery_count += 1;
+        let id = DeliveryId(self.delivery_count);
         self.outputs.push_back(MessageOutput::Deliver(Box::new(Delivery {
             id,
             instance,
             workload: workload.clone(),
             slot,
             message: message.id,
-            topic: message.to().to_string(),
+            topic: message.destination().to_string(),
             body: message.body().to_vec(),
             reply_to: message.reply_to().map(str::to_owned),
             published: message.published,
         })));
-        self.waiting.set_stage(number, target, Stage::Given(id));
-        let until = ctx.now.mono + view.others.call_time(workload) + MARGIN;
-        self.timers.insert((until, Timer::Undelivered(id)));
-        self.given.insert(id, Given { number, target: target.clone(), until });
-        *self.busy.entry(target.clone()).or_default() += 1;
+        self.queue.set_stage(number, target, Stage::Delivering(id));
+        let until = ctx.now.mono + view.queries.call_timeout(workload) + DELIVERY_TIMEOUT_MARGIN;
+        self.timers.insert((until, Timer::DeliveryTimeout(id)));
+        self.active_deliveries.insert(id, ActiveDelivery { number, target: target.clone(), deadline: until });
+        *self.active_per_target.entry(target.clone()).or_default() += 1;
     }
 
-    /// An instance took a message, or did not.
+    /// Handles the result of a delivery. A rejected message is retried with backoff.
     pub fn on_delivered(&mut self, ctx: &mut Context, id: DeliveryId, outcome: Result<(), String>) {
-        let Some(Given { number, target, until }) = self.given.remove(&id) else { return };
-        self.timers.remove(&(until, Timer::Undelivered(id)));
-        if let Some(given) = self.busy.get_mut(&target) {
-            *given -= 1;
-            if *given == 0 {
-                self.busy.remove(&target);
+        let Some(ActiveDelivery { number, target, deadline: until }) = self.active_deliveries.remove(&id)
+        else {
+            return;
+        };
+        self.timers.remove(&(until, Timer::DeliveryTimeout(id)));
+        if let Some(active) = self.active_per_target.get_mut(&target) {
+            *active -= 1;
+            if *active == 0 {
+                self.active_per_target.remove(&target);
             }
         }
-        let Some(leg) = self.waiting.leg(number, &target).filter(|leg| leg.stage == Stage::Given(id)) else {
+        let Some(leg) =
+            self.queue.target_state_mut(number, &target).filter(|leg| leg.stage == Stage::Delivering(id))
+        else {
             return;
         };
         let Err(why) = outcome else {
-            if let Some(held) = self.waiting.get(number) {
-                self.seen.remember(held.message.id, &target, seen::DELIVERED, held.expires);
+            if let Some(queued) = self.queue.get(number) {
+                self.seen.record(queued.message.id, &target, seen::DELIVERED, queued.expires);
             }
-            return self.waiting.conclude(ctx, number, &target);
+            return self.queue.remove_target(ctx, number, &target);
         };
         leg.refusals = leg.refusals.saturating_add(1);
         let refusals = leg.refusals;
-        self.rest(ctx, number, &target, RETRY.after(refusals - 1));
-        if refusals == REFUSALS_TOLD
-            && let (Some(held), Some(workload)) = (self.waiting.get(number), target.workload())
+        self.schedule_attempt(ctx, number, &target, RETRY.delay(refusals - 1));
+        if refusals == REPORT_AFTER_REFUSALS
+            && let (Some(queued), Some(workload)) = (self.queue.get(number), target.workload())
         {
-            let text = format!("{workload} refused a message to {} {refusals} times", held.message.to());
+            let text =
+                format!("{workload} refused a message to {} {refusals} times", queued.message.destination());
             ctx.notify(Event::new(EventKind::MessagesWait, text).of(workload).because(why));
         }
     }
 }
 
 impl View<'_> {
-    /// Whether a message is for this target by what its specification says now.
-    fn may_get(&self, target: &Target, message: &Message) -> bool {
-        match (message.to(), target.workload().map(|workload| self.others.known(workload))) {
-            (Address::Topic(topic), Some(Known::Wanted(topics))) => topics.subscribes_to(topic),
-            (Address::Inbox { .. }, Some(Known::Wanted(_))) => true,
+    /// Returns whether the target's current specification allows it to receive `message`.
+    fn may_receive(&self, target: &Target, message: &Message) -> bool {
+        match (
+            message.destination(),
+            target.workload().map(|workload| self.queries.workload_status(workload)),
+        ) {
+            (Address::Topic(topic), Some(WorkloadStatus::Deployed(topics))) => topics.subscribes_to(topic),
+            (Address::Inbox { .. }, Some(WorkloadStatus::Deployed(_))) => true,
             _ => false,
         }
     }

@@ -1,29 +1,31 @@
-//! Messages that survive the dark: a workload publishes to a topic and is done; one replica of each workload
-//! that subscribes gets it, at least once.
+//! Delay-tolerant publish/subscribe. A workload publishes a message to a topic, and one replica of each
+//! subscribing workload receives it at least once.
 //!
 //! # Contract
 //!
-//! | input | gives |
+//! | input | output |
 //! |---|---|
-//! | [`Input::Publish`] | [`MessageOutput::Published`], once the message is durable here, or with a typed error at once |
-//! | [`Input::Delivered`] | nothing; the message is forgotten, or delivered again after a while |
-//! | [`Input::Letter`], [`Input::LinkUp`], [`Input::LinkDown`], [`Input::Persisted`], the timer | [`MessageOutput::Deliver`], and letters to the next nodes on the way |
+//! | [`Input::Publish`] | [`MessageOutput::Published`], once the message is durable on this node, or immediately with a typed error |
+//! | [`Input::Delivered`] | none; the message is removed, or redelivered after a delay |
+//! | [`Input::Letter`], [`Input::LinkUp`], [`Input::LinkDown`], [`Input::Persisted`], the timer | [`MessageOutput::Deliver`], and custody messages to the next hops |
 //!
-//! - **Deliver** hands one message to one instance of this node. Each is answered by one [`Input::Delivered`]
-//!   under its [`DeliveryId`]: `Ok` if the guest took it, an error if it refused, trapped, or ended before. One that
-//!   is not answered within the time of a call is taken for lost, and delivered again.
-//! - A message may come more than once, here and elsewhere, under the same [`MessageId`]. No order is promised.
-//! - A workload publishes and gets only what the [`Topics`] of its specification name
+//! - **Deliver** passes one message to one local instance. The driver responds with one [`Input::Delivered`]
+//!   under the same [`DeliveryId`]: `Ok` if the guest accepted the message, or an error if it rejected it,
+//!   trapped or exited first. A delivery with no response within the call timeout is considered lost and is
+//!   retried.
+//! - A message may be delivered more than once, on this or another node, with the same [`MessageId`]. Order
+//!   is not guaranteed.
+//! - A workload can publish and receive only the [`Topics`] in its specification
 //!   ([`WorkloadOptions`](crate::workload::WorkloadOptions)).
-//! - Whoever waits for an answer gives an [`inbox`] as `reply_to`. The answer is a [`Delivery`] whose `topic` is that
-//!   inbox; one that nobody waits for any more is answered with `Ok` and thrown away.
-//! - Nothing else is kept by the driver: messages are entries of the store as others are.
+//! - A requester passes an [`inbox`] as `reply_to`. The reply is a [`Delivery`] whose `topic` is that inbox.
+//!   If the requester has stopped waiting, the driver responds with `Ok` and discards the reply.
+//! - The driver keeps no other state: messages are ordinary entries in the node's database.
 //!
-//! # Inside
+//! # Implementation
 //!
-//! What [waits](waiting) is for one or several [targets](target), and is brought to each by itself: an instance of
-//! this node gets it ([delivering]), or the next node on the [way](routing) takes it over ([sending], [receiving]).
-//! `docs/MESSAGES.md` says what is promised and why it holds.
+//! A [queued](waiting) message has one or more [targets](target), each handled independently: either a local
+//! instance receives it ([delivering]), or the next node on its [route](routing) takes custody ([sending],
+//! [receiving]). `docs/MESSAGES.md` explains the guarantees and why they hold.
 //!
 //! [`Input::Publish`]: crate::Input::Publish
 //! [`Input::Delivered`]: crate::Input::Delivered
@@ -53,29 +55,30 @@ pub use reporting::{Queue, Way};
 
 use crate::context::Context;
 use crate::io::{BatchId, CommandId};
-use delivering::Given;
+use delivering::ActiveDelivery;
 use orbweave_model::{Mono, NodeId};
-use routing::Ways;
+use routing::RoutingTable;
 use seen::Seen;
-use sending::{Peer, Sent};
+use sending::{Peer, PendingTransfer};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 use target::Target;
 use view::View;
-use waiting::{Held, Stage, Waiting};
+use waiting::{MessageQueue, QueuedMessage, Stage};
 
-/// How often it is looked anew where messages can go that wait, beside when something is heard of a link.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// The same on scheduled links without a contact.
-const LOOK_EVERY_IN_THE_DARK: Duration = Duration::from_secs(15);
+/// Interval at which the routes of queued messages are recomputed. Link changes also trigger this.
+const ROUTE_REFRESH_INTERVAL: Duration = Duration::from_secs(1);
+/// Route refresh interval of a node on scheduled links between contacts.
+const DARK_ROUTE_REFRESH_INTERVAL: Duration = Duration::from_secs(15);
 
-/// What people may set of how a node treats messages. Begin with the default.
+/// Configurable limits on a node's message handling. Construct with [`Default`], then set fields.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct MessageOptions {
-    /// What waits at this node may take, in memory and on disk: 64 MiB.
+    /// Maximum total size of the messages queued on this node, in memory and on disk. Defaults to 64 MiB.
     pub waiting_bytes_max: u64,
-    /// What it sends in one contact over a scheduled link, the most urgent first: 64 MiB.
+    /// Maximum bytes sent in one contact over a scheduled link, most urgent messages first. Defaults to
+    /// 64 MiB.
     pub pass_bytes_max: u64,
 }
 
@@ -85,65 +88,67 @@ impl Default for MessageOptions {
     }
 }
 
-/// What the driver, or a simulator, shall do about messages.
+/// A messaging action for the driver or simulator to perform.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum MessageOutput {
-    /// The answer to a publication.
+    /// The result of a publish request.
     Published {
-        /// Which.
+        /// ID of the publish request.
         id: CommandId,
-        /// The message, which is durable; or why it was not taken.
+        /// The ID of the persisted message, or the reason it was rejected.
         result: Result<MessageId, PublishError>,
     },
-    /// Give an instance a message, and say what came of it: [`Input::Delivered`](crate::Input::Delivered).
+    /// Deliver a message to an instance, and report the result with
+    /// [`Input::Delivered`](crate::Input::Delivered).
     Deliver(Box<Delivery>),
 }
 
-/// The messages of a node.
+/// The messaging state of a node.
 #[derive(Debug, Default)]
 pub(crate) struct Messages {
     outputs: VecDeque<MessageOutput>,
     options: MessageOptions,
-    waiting: Waiting,
-    /// What the next batch makes durable, and what the batches on their way to the disk do.
+    queue: MessageQueue,
+    /// Messages that the next write batch will persist. They move to `committing` while the batch is being
+    /// written.
     staged: Vec<Staged>,
     committing: BTreeMap<BatchId, Vec<Staged>>,
     timers: BTreeSet<(Mono, Timer)>,
-    /// What peers were asked to take over, by ticket.
-    sent: BTreeMap<u64, Sent>,
+    /// Transfers and offers that await a peer's response, by ticket.
+    pending_transfers: BTreeMap<u64, PendingTransfer>,
     peers: BTreeMap<NodeId, Peer>,
-    /// What instances have.
-    given: BTreeMap<DeliveryId, Given>,
-    /// How many of them are for each target.
-    busy: BTreeMap<Target, usize>,
-    deliveries: u64,
-    /// Messages that ended, in this life, before all had them.
-    given_up: u64,
+    /// Deliveries that local instances are processing.
+    active_deliveries: BTreeMap<DeliveryId, ActiveDelivery>,
+    /// Number of active deliveries per target.
+    active_per_target: BTreeMap<Target, usize>,
+    delivery_count: u64,
+    /// Number of messages that expired or were dropped since startup before all targets received them.
+    dropped_count: u64,
     seen: Seen,
-    ways: Ways,
+    routing: RoutingTable,
 }
 
-/// Targets of a message that are on their way to the disk.
+/// Targets of a message that have not been persisted yet.
 #[derive(Debug)]
 struct Staged {
     number: u64,
     targets: Vec<Target>,
-    /// Who published it, and waits for that.
+    /// The publish request to acknowledge once the message is persisted.
     command: Option<(CommandId, MessageId)>,
-    /// Whether they stand for all others that subscribe.
+    /// Whether `targets` is the result of resolving `Target::OtherSubscribers`.
     is_resolved: bool,
 }
 
-/// What is due at a time. One that is late finds nothing to do.
+/// A scheduled messaging event. A stale timer has no effect.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum Timer {
-    /// One that rested may go on.
-    GoesOn(u64, Target),
-    /// A peer has not answered.
-    Unanswered(u64),
-    /// An instance has not.
-    Undelivered(DeliveryId),
+    /// The retry delay of a message for one target has elapsed.
+    Retry(u64, Target),
+    /// A peer did not respond in time to the transfer or offer with this ticket.
+    TransferTimeout(u64),
+    /// An instance did not complete a delivery in time.
+    DeliveryTimeout(DeliveryId),
 }
 
 impl Messages {
@@ -151,63 +156,63 @@ impl Messages {
         self.options = options;
     }
 
-    /// What to do next; `None` when all is done.
+    /// Returns the next action for the driver, or `None` if there is none.
     pub fn poll_output(&mut self) -> Option<MessageOutput> {
         self.outputs.pop_front()
     }
 
-    /// How many messages ended, in this life, before all that they were for had them.
-    pub fn given_up(&self) -> u64 {
-        self.given_up
+    /// Returns how many messages expired or were dropped since startup before all targets received them.
+    pub fn dropped_count(&self) -> u64 {
+        self.dropped_count
     }
 
-    /// When it wants to act next; never where nothing waits.
-    pub fn due(&self) -> Option<Mono> {
-        let look = (!self.waiting.ready().is_empty()).then_some(self.ways.look_at());
+    /// Returns when `advance` must next be called, or `None` if nothing is pending.
+    pub fn next_timeout(&self) -> Option<Mono> {
+        let refresh = (!self.queue.ready().is_empty()).then_some(self.routing.refresh_at());
         let timer = self.timers.first().map(|(at, _)| *at);
-        let end = self.waiting.first_end().map(|(at, _)| at);
-        timer.into_iter().chain(end).chain(look).min()
+        let expiry = self.queue.next_expiry().map(|(at, _)| at);
+        timer.into_iter().chain(expiry).chain(refresh).min()
     }
 
-    /// Does what is due, and lets what waits go on where it can.
+    /// Handles expiries and due timers, then delivers or forwards queued messages where possible.
     pub fn advance(&mut self, ctx: &mut Context, view: &View<'_>) {
         self.expire(ctx);
         while let Some((_, timer)) = self.timers.first().filter(|(at, _)| *at <= ctx.now.mono).cloned() {
             self.timers.pop_first();
             match timer {
-                Timer::GoesOn(number, target) => self.go_on(number, &target),
-                Timer::Unanswered(ticket) => self.on_unanswered(ctx, ticket),
-                Timer::Undelivered(id) => {
-                    self.on_delivered(ctx, id, Err("it did not answer in time".to_owned()))
+                Timer::Retry(number, target) => self.end_backoff(number, &target),
+                Timer::TransferTimeout(ticket) => self.on_transfer_timeout(ctx, ticket),
+                Timer::DeliveryTimeout(id) => {
+                    self.on_delivered(ctx, id, Err("the instance did not respond in time".to_owned()))
                 }
             }
         }
-        if self.waiting.ready().is_empty() {
+        if self.queue.ready().is_empty() {
             return;
         }
-        if self.ways.look_at() <= ctx.now.mono {
-            self.look(ctx, view);
+        if self.routing.refresh_at() <= ctx.now.mono {
+            self.refresh_routes(ctx, view);
         }
         self.find_routes(ctx, view);
-        self.deliver_here(ctx, view);
-        self.send_on(ctx, view);
+        self.deliver_locally(ctx, view);
+        self.forward_ready(ctx, view);
     }
 
-    /// What was staged goes to the disk with this batch.
+    /// Associates the staged messages with the write batch that persists them.
     pub fn on_commit(&mut self, batch: BatchId) {
         if !self.staged.is_empty() {
             self.committing.insert(batch, std::mem::take(&mut self.staged));
         }
     }
 
-    /// A batch is durable. Whether any message waited for it.
+    /// Releases the messages persisted by `batch` for delivery. Returns whether there were any.
     pub fn on_persisted(&mut self, ctx: &mut Context, batch: BatchId) -> bool {
         let Some(durable) = self.committing.remove(&batch) else { return false };
         for Staged { number, targets, command, is_resolved } in durable {
             if is_resolved {
                 self.on_resolved(number, &targets);
             }
-            targets.iter().for_each(|target| self.begin(ctx, number, target));
+            targets.iter().for_each(|target| self.on_target_persisted(ctx, number, target));
             if let Some((id, message)) = command {
                 self.outputs.push_back(MessageOutput::Published { id, result: Ok(message) });
             }
@@ -215,34 +220,35 @@ impl Messages {
         true
     }
 
-    /// Keeps a message for these targets, to which it goes after so many hops once that is durable.
+    /// Queues a message for `targets` with the given hop count. It can be delivered or forwarded once it is
+    /// persisted.
     fn stage(
         &mut self,
         ctx: &mut Context,
-        held: Held,
+        queued: QueuedMessage,
         (targets, hops): (Vec<Target>, u32),
         command: Option<CommandId>,
     ) {
-        let id = held.message.id;
-        let number = self.waiting.insert(held);
-        targets.iter().for_each(|target| self.waiting.add(number, target, hops));
-        self.waiting.write(ctx, number);
+        let id = queued.message.id;
+        let number = self.queue.insert(queued);
+        targets.iter().for_each(|target| self.queue.add_target(number, target, hops));
+        self.queue.persist(ctx, number);
         let command = command.map(|command| (command, id));
         self.staged.push(Staged { number, targets, command, is_resolved: false });
     }
 
-    /// A message goes on to a target, or rests first.
-    fn rest(&mut self, ctx: &Context, number: u64, target: &Target, after: Duration) {
-        if after.is_zero() {
-            return self.waiting.set_stage(number, target, Stage::Ready);
+    /// Makes a message ready for a target after `delay`, or immediately if `delay` is zero.
+    fn schedule_attempt(&mut self, ctx: &Context, number: u64, target: &Target, delay: Duration) {
+        if delay.is_zero() {
+            return self.queue.set_stage(number, target, Stage::Ready);
         }
-        self.waiting.set_stage(number, target, Stage::Rests);
-        self.timers.insert((ctx.now.mono + after, Timer::GoesOn(number, target.clone())));
+        self.queue.set_stage(number, target, Stage::BackingOff);
+        self.timers.insert((ctx.now.mono + delay, Timer::Retry(number, target.clone())));
     }
 
-    fn go_on(&mut self, number: u64, target: &Target) {
-        if self.waiting.leg(number, target).is_some_and(|leg| leg.stage == Stage::Rests) {
-            self.waiting.set_stage(number, target, Stage::Ready);
+    fn end_backoff(&mut self, number: u64, target: &Target) {
+        if self.queue.target_state_mut(number, target).is_some_and(|leg| leg.stage == Stage::BackingOff) {
+            self.queue.set_stage(number, target, Stage::Ready);
         }
     }
 }

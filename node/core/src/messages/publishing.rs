@@ -1,8 +1,8 @@
-//! Messages of workloads of this node: taken if their specification names the topic and there is room, and
-//! acknowledged once they are durable.
+//! Publishing by local workloads. A message is accepted if the workload's specification allows the topic and
+//! the queue has capacity, and is acknowledged once it is durable.
 
-use super::view::{Known, View};
-use super::waiting::{Held, Source};
+use super::view::{View, WorkloadStatus};
+use super::waiting::{QueuedMessage, Source};
 use super::{MessageOutput, Messages, Target};
 use crate::context::Context;
 use crate::event::{Event, EventKind};
@@ -12,14 +12,14 @@ use orbweave_model::WorkloadName;
 use rand::RngExt;
 
 impl Messages {
-    /// An instance of this node publishes.
+    /// Publishes a message from a local instance. The result is reported as a `MessageOutput::Published`.
     pub fn publish(&mut self, ctx: &mut Context, view: &View<'_>, id: CommandId, publication: &Publication) {
-        if let Err(why) = self.take_publication(ctx, view, id, publication) {
+        if let Err(why) = self.try_publish(ctx, view, id, publication) {
             self.outputs.push_back(MessageOutput::Published { id, result: Err(why) });
         }
     }
 
-    fn take_publication(
+    fn try_publish(
         &mut self,
         ctx: &mut Context,
         view: &View<'_>,
@@ -31,57 +31,62 @@ impl Messages {
         if let Some(reply_to) = reply_to {
             Address::parse(reply_to)?;
         }
-        let may = match (view.others.known(workload), &to) {
-            (Known::Wanted(topics), Address::Topic(topic)) => topics.may_publish(topic),
-            // Whoever gets messages may answer them.
-            (Known::Wanted(topics), Address::Inbox { .. }) => !topics.subscribes.is_empty(),
+        let is_allowed = match (view.queries.workload_status(workload), &to) {
+            (WorkloadStatus::Deployed(topics), Address::Topic(topic)) => topics.may_publish(topic),
+            // Any workload that receives messages may reply to them.
+            (WorkloadStatus::Deployed(topics), Address::Inbox { .. }) => !topics.subscribes.is_empty(),
             _ => false,
         };
-        if !may {
+        if !is_allowed {
             return Err(PublishError::Denied { workload: workload.clone(), topic: topic.clone() });
         }
         if body.len() > BODY_BYTES_MAX {
             return Err(PublishError::TooLong { len: body.len() });
         }
-        ctx.disk.refusal().map_err(PublishError::Unwritable)?;
-        let targets = view.resolve(&to, &[]);
+        ctx.disk.check_writable().map_err(PublishError::Unwritable)?;
+        let targets = view.resolve_targets(&to, &[]);
         let at = (ctx.wall(), ctx.rng.random());
-        let message = Message::publish((ctx.mesh, ctx.me), publication, to, at)
+        let message = Message::from_publication((ctx.mesh, ctx.me), publication, to, at)
             .map_err(|why| PublishError::Unwritable(why.to_string()))?;
         let source = Source::Workload(workload.clone());
-        self.make_room(ctx, view, &source, message.len())?;
-        let mut held = Held::new(ctx.now.mono, message, source, (*lifetime).min(LIFETIME_MAX));
-        held.all_but = targets.iter().filter_map(Target::workload).cloned().collect();
-        self.stage(ctx, held, (targets, 0), Some(id));
+        self.free_capacity(ctx, view, &source, message.len())?;
+        let mut queued = QueuedMessage::new(ctx.now.mono, message, source, (*lifetime).min(LIFETIME_MAX));
+        queued.excluded = targets.iter().filter_map(Target::workload).cloned().collect();
+        self.stage(ctx, queued, (targets, 0), Some(id));
         Ok(())
     }
 
-    /// Messages to which nobody subscribes make room, the oldest first.
-    fn make_room(
+    /// Frees capacity for `bytes` by dropping messages that have no subscribers, oldest first.
+    fn free_capacity(
         &mut self,
         ctx: &mut Context,
         view: &View<'_>,
         source: &Source,
         bytes: u64,
     ) -> Result<(), PublishError> {
-        while let Err((whose, used)) = self.waiting.room(source, bytes, self.options.waiting_bytes_max) {
-            let counts = |held: &Held| whose == Quota::Node || held.source == *source;
-            // Before it has settled this node does not know who subscribes.
-            let is_unwanted = |held: &Held| {
+        while let Err((whose, used)) =
+            self.queue.check_capacity(source, bytes, self.options.waiting_bytes_max)
+        {
+            let counts = |queued: &QueuedMessage| whose == Quota::Node || queued.source == *source;
+            // Until this node has caught up with its zone, it does not know the subscribers.
+            let is_unwanted = |queued: &QueuedMessage| {
                 view.is_settled
                     && !view.is_scheduled
-                    && held.legs.keys().all(|to| *to == Target::Others)
-                    && view.resolve(held.message.to(), &held.all_but) == [Target::Others]
+                    && queued.targets.keys().all(|to| *to == Target::OtherSubscribers)
+                    && view.resolve_targets(queued.message.destination(), &queued.excluded)
+                        == [Target::OtherSubscribers]
             };
-            let unwanted = self.waiting.all().find(|(_, held)| counts(held) && is_unwanted(held));
+            let unwanted = self.queue.iter().find(|(_, queued)| counts(queued) && is_unwanted(queued));
             let Some(number) = unwanted.map(|(number, _)| number) else {
                 return Err(PublishError::Full { messages: used.messages, bytes: used.bytes, whose });
             };
-            if let Some(held) = self.waiting.remove(ctx, number) {
-                self.given_up += 1;
-                let text =
-                    format!("a message to {} made room for others: nobody subscribes", held.message.to());
-                ctx.notify(Event::new(EventKind::MessageDropped, text).of(&held.message.workload));
+            if let Some(queued) = self.queue.remove(ctx, number) {
+                self.dropped_count += 1;
+                let text = format!(
+                    "dropped a message to {} to free queue space: it has no subscribers",
+                    queued.message.destination()
+                );
+                ctx.notify(Event::new(EventKind::MessageDropped, text).of(&queued.message.workload));
             }
         }
         Ok(())
@@ -89,20 +94,20 @@ impl Messages {
 }
 
 impl View<'_> {
-    /// For whom a message is that some workloads need not get, as far as this node knows. Where it knows nobody, the
-    /// message waits for the first that subscribes.
-    pub(super) fn resolve(&self, to: &Address, all_but: &[WorkloadName]) -> Vec<Target> {
+    /// Returns the known targets of a message addressed to `to`, excluding the workloads in `all_but`. If
+    /// none are known, the message waits for the first subscriber.
+    pub(super) fn resolve_targets(&self, to: &Address, all_but: &[WorkloadName]) -> Vec<Target> {
         let topic = match to {
             Address::Inbox { node, workload, .. } => return vec![Target::Inbox(*node, workload.clone())],
             Address::Topic(topic) => topic,
         };
-        let subscribers = self.others.subscribers(topic).into_iter().filter(|name| !all_but.contains(name));
+        let subscribers = self.queries.subscribers(topic).into_iter().filter(|name| !all_but.contains(name));
         if self.is_scheduled {
-            // It knows those alone that run here, or did.
-            let here = subscribers.filter(|name| !self.others.instances(name).is_empty());
-            return here.map(Target::One).chain([Target::Others]).collect();
+            // A node on scheduled links knows only the workloads that run or ran on it.
+            let here = subscribers.filter(|name| !self.queries.instances(name).is_empty());
+            return here.map(Target::Workload).chain([Target::OtherSubscribers]).collect();
         }
-        let known: Vec<Target> = subscribers.filter(|_| self.is_settled).map(Target::One).collect();
-        if known.is_empty() { vec![Target::Others] } else { known }
+        let known: Vec<Target> = subscribers.filter(|_| self.is_settled).map(Target::Workload).collect();
+        if known.is_empty() { vec![Target::OtherSubscribers] } else { known }
     }
 }

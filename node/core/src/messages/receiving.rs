@@ -1,10 +1,10 @@
-//! Messages that peers hand over. Each is on the disk before its peer is told so.
+//! Accepts custody of messages from peers. Each message is persisted before it is acknowledged.
 //!
-//! Peers may lie: what they send is read within bounds, takes no more than their share of the room, and concludes
-//! nothing that they were not asked.
+//! Peers are not trusted: their input is size-limited, each peer has a quota, and responses without a
+//! matching request are ignored.
 
 use super::view::View;
-use super::waiting::{Held, LEG_BYTES, Source, Stage};
+use super::waiting::{BYTES_PER_TARGET, QueuedMessage, Source, Stage};
 use super::{Messages, Staged, Target, seen};
 use crate::common::Backoff;
 use crate::context::Context;
@@ -15,15 +15,16 @@ use crate::messaging::{LIFETIME_MAX, Message};
 use orbweave_model::{NodeId, WorkloadName};
 use std::time::Duration;
 
-/// A message that was handed over more often goes round: nodes differ on where its workload runs.
-const HOPS_FREE: u32 = 8;
-/// Workloads for which one message waits here at most.
-const LEGS_MAX: usize = 1_024;
-/// So it rests at each further one.
-const CIRCLING: Backoff = Backoff { first: Duration::from_secs(1), longest: Duration::from_secs(60) };
+/// Hop count above which a message is assumed to be looping, because nodes disagree on where its workload
+/// runs.
+const HOPS_WITHOUT_DELAY_MAX: u32 = 8;
+/// Maximum number of targets for which one message is queued on this node.
+const TARGETS_MAX: usize = 1_024;
+/// Delay applied at each further hop of a looping message.
+const LOOP_BACKOFF: Backoff = Backoff { initial: Duration::from_secs(1), max: Duration::from_secs(60) };
 
 impl Messages {
-    /// A peer's letter.
+    /// Handles a custody message from a peer.
     pub fn handle_message(
         &mut self,
         ctx: &mut Context,
@@ -33,67 +34,74 @@ impl Messages {
     ) {
         match message {
             CustodyMessage::Transfer(transfer) => {
-                if let Some(reply) = self.take_over(ctx, view, from, &transfer) {
+                if let Some(reply) = self.accept_transfer(ctx, view, from, &transfer) {
                     ctx.send(from, CustodyMessage::Answer(vec![Answer { ticket: transfer.ticket, reply }]));
                 }
             }
             CustodyMessage::Offer(offers) => {
-                let mut answers = Vec::new();
+                let mut responses = Vec::new();
                 for offer in offers.iter().take(OFFERS_MAX) {
-                    let reply = self.consider(ctx, from, offer);
-                    answers.extend(reply.map(|reply| Answer { ticket: offer.ticket, reply }));
+                    let reply = self.evaluate_offer(ctx, from, offer);
+                    responses.extend(reply.map(|reply| Answer { ticket: offer.ticket, reply }));
                 }
-                if !answers.is_empty() {
-                    ctx.send(from, CustodyMessage::Answer(answers));
+                if !responses.is_empty() {
+                    ctx.send(from, CustodyMessage::Answer(responses));
                 }
             }
-            CustodyMessage::Answer(answers) => self.on_answers(ctx, from, &answers),
+            CustodyMessage::Answer(responses) => self.on_responses(ctx, from, &responses),
         }
     }
 
-    /// Whether this node would take a message over. Nothing is said of one that is on its way to the disk.
-    fn consider(&mut self, ctx: &Context, from: NodeId, offer: &Offered) -> Option<Reply> {
-        let (number, left) = (self.waiting.number(offer.message), Duration::from_millis(offer.left_ms));
-        self.prolong(ctx, number, left);
-        let held = number.and_then(|number| self.waiting.get(number));
-        let targets = match held {
-            Some(held) => Target::of(&held.message, &offer.share),
-            None => offer.share.subscribers.iter().cloned().map(Target::One).collect(),
+    /// Returns the reply to a custody offer, or `None` if the message is still being persisted.
+    fn evaluate_offer(&mut self, ctx: &Context, from: NodeId, offer: &Offered) -> Option<Reply> {
+        let (number, ttl) = (self.queue.number_of(offer.message), Duration::from_millis(offer.left_ms));
+        self.extend_expiry(ctx, number, ttl);
+        let queued = number.and_then(|number| self.queue.get(number));
+        let targets = match queued {
+            Some(queued) => Target::from_share(&queued.message, &offer.share),
+            None => offer.share.subscribers.iter().cloned().map(Target::Workload).collect(),
         };
-        let others = offer.share.all_but.iter().map(|_| Target::Others);
-        for target in targets.into_iter().filter(|target| *target != Target::Others).chain(others) {
-            let leg = held.and_then(|held| held.legs.get(&target)).filter(|leg| offer.hops <= leg.hops);
+        let others = offer.share.all_but.iter().map(|_| Target::OtherSubscribers);
+        for target in targets.into_iter().filter(|target| *target != Target::OtherSubscribers).chain(others) {
+            let leg =
+                queued.and_then(|queued| queued.targets.get(&target)).filter(|leg| offer.hops <= leg.hops);
             match leg {
                 Some(leg) if leg.stage == Stage::Staged => return None,
                 Some(_) => {}
-                None if self.seen.covers(ctx.now.mono, offer.message, &target, offer.hops, left) => {}
+                None if self.seen.is_duplicate(ctx.now.mono, offer.message, &target, offer.hops, ttl) => {}
                 None => {
-                    let has_room = held.is_some() || self.has_room(from, offer.bytes);
-                    return Some(if has_room && ctx.disk.writes() { Reply::Wanted } else { Reply::Full });
+                    let has_capacity = queued.is_some() || self.has_capacity(from, offer.bytes);
+                    return Some(if has_capacity && ctx.disk.is_writable() {
+                        Reply::Wanted
+                    } else {
+                        Reply::Full
+                    });
                 }
             }
         }
         Some(Reply::Taken)
     }
 
-    /// Another copy of a message that waits here is of use for longer: whoever sent the first may have lied.
-    fn prolong(&mut self, ctx: &Context, number: Option<u64>, left: Duration) {
-        let Some((number, held)) = number.and_then(|number| Some((number, self.waiting.get(number)?))) else {
+    /// Extends a queued message's expiry if another copy has a longer remaining lifetime. The sender of the
+    /// first copy may have understated it.
+    fn extend_expiry(&mut self, ctx: &Context, number: Option<u64>, ttl: Duration) {
+        let Some((number, queued)) = number.and_then(|number| Some((number, self.queue.get(number)?))) else {
             return;
         };
-        let lifetime = held.message.lifetime;
-        let ends = (ctx.now.mono + left.min(lifetime)).min(held.since + lifetime);
-        if ends > held.expires {
-            self.waiting.set_end(number, ends);
+        let lifetime = queued.message.lifetime;
+        let expires_at = (ctx.now.mono + ttl.min(lifetime)).min(queued.queued_at + lifetime);
+        if expires_at > queued.expires {
+            self.queue.set_expiry(number, expires_at);
         }
     }
 
-    fn has_room(&self, peer: NodeId, bytes: u64) -> bool {
-        self.waiting.room(&Source::Peer(peer), bytes, self.options.waiting_bytes_max).is_ok()
+    fn has_capacity(&self, peer: NodeId, bytes: u64) -> bool {
+        self.queue.check_capacity(&Source::Peer(peer), bytes, self.options.waiting_bytes_max).is_ok()
     }
 
-    /// Takes a message over. Gives the answer, if that need not wait for the disk.
-    fn take_over(
+    /// Takes custody of a transferred message. Returns the reply, or `None` if it must wait until the message
+    /// is persisted.
+    fn accept_transfer(
         &mut self,
         ctx: &mut Context,
         view: &View<'_>,
@@ -103,46 +111,49 @@ impl Messages {
         let Transfer { ticket, bundle, share, left_ms, hops } = transfer;
         let hops = &(*hops).min(seen::DELIVERED - 1);
         let Ok(message) = Message::read(bundle) else { return Some(Reply::Refused) };
-        if !share.is_within_bounds() {
+        if !share.is_valid() {
             return Some(Reply::Refused);
         }
-        // No message lives longer than it was published for, whatever is said of it.
-        let left = Duration::from_millis(*left_ms).min(message.lifetime).min(LIFETIME_MAX);
-        if left.is_zero() {
+        // A message never outlives its published lifetime, regardless of the value that the peer sends.
+        let ttl = Duration::from_millis(*left_ms).min(message.lifetime).min(LIFETIME_MAX);
+        if ttl.is_zero() {
             return Some(Reply::Taken);
         }
-        self.prolong(ctx, self.waiting.number(message.id), left);
+        self.extend_expiry(ctx, self.queue.number_of(message.id), ttl);
         let all_but = share.all_but.as_deref().unwrap_or_default();
-        let others = share.all_but.iter().flat_map(|all_but| view.resolve(message.to(), all_but));
-        let named = Target::of(&message, share).into_iter().filter(|target| *target != Target::Others);
-        let number = self.waiting.number(message.id);
-        let mut lacking = Vec::new();
+        let others =
+            share.all_but.iter().flat_map(|all_but| view.resolve_targets(message.destination(), all_but));
+        let named = Target::from_share(&message, share)
+            .into_iter()
+            .filter(|target| *target != Target::OtherSubscribers);
+        let number = self.queue.number_of(message.id);
+        let mut new_targets = Vec::new();
         for target in named.chain(others) {
-            let held = number.and_then(|number| self.waiting.get(number));
-            match held.and_then(|held| held.legs.get(&target)).filter(|leg| *hops <= leg.hops) {
+            let queued = number.and_then(|number| self.queue.get(number));
+            match queued.and_then(|queued| queued.targets.get(&target)).filter(|leg| *hops <= leg.hops) {
                 Some(leg) if leg.stage == Stage::Staged => return None,
                 Some(_) => {}
-                None if self.seen.covers(ctx.now.mono, message.id, &target, *hops, left) => {}
-                None => lacking.push(target),
+                None if self.seen.is_duplicate(ctx.now.mono, message.id, &target, *hops, ttl) => {}
+                None => new_targets.push(target),
             }
         }
-        if lacking.is_empty() {
+        if new_targets.is_empty() {
             return Some(Reply::Taken);
         }
-        let held = number.and_then(|number| self.waiting.get(number));
-        let legs = held.map_or(0, |held| held.legs.len()) + lacking.len();
-        let bytes = held.map_or(message.len(), |_| 0) + lacking.len() as u64 * LEG_BYTES;
-        let has_room = legs <= LEGS_MAX && self.has_room(from, bytes);
-        if !has_room || !ctx.disk.writes() {
+        let queued = number.and_then(|number| self.queue.get(number));
+        let legs = queued.map_or(0, |queued| queued.targets.len()) + new_targets.len();
+        let bytes = queued.map_or(message.len(), |_| 0) + new_targets.len() as u64 * BYTES_PER_TARGET;
+        let has_capacity = legs <= TARGETS_MAX && self.has_capacity(from, bytes);
+        if !has_capacity || !ctx.disk.is_writable() {
             return Some(Reply::Full);
         }
-        let resolved = share.all_but.is_some() && !lacking.contains(&Target::Others);
+        let resolved = share.all_but.is_some() && !new_targets.contains(&Target::OtherSubscribers);
         match number {
-            Some(number) => self.merge(ctx, number, (*hops, all_but), lacking),
+            Some(number) => self.merge(ctx, number, (*hops, all_but), new_targets),
             None => {
-                let mut held = Held::new(ctx.now.mono, message, Source::Peer(from), left);
-                held.all_but = all_but.to_vec();
-                self.stage(ctx, held, (lacking, *hops), None);
+                let mut queued = QueuedMessage::new(ctx.now.mono, message, Source::Peer(from), ttl);
+                queued.excluded = all_but.to_vec();
+                self.stage(ctx, queued, (new_targets, *hops), None);
             }
         }
         if let Some(staged) = self.staged.last_mut() {
@@ -155,8 +166,8 @@ impl Messages {
         None
     }
 
-    /// A message that waits here comes once more: for further targets, or because it went round. What was asked of
-    /// other peers until now was about an older copy, and their answers do not count any more.
+    /// Merges another copy of a queued message, which has further targets or has looped back. Pending
+    /// requests to other peers refer to the older copy, so their responses are ignored.
     fn merge(
         &mut self,
         ctx: &mut Context,
@@ -164,37 +175,45 @@ impl Messages {
         (hops, all_but): (u32, &[WorkloadName]),
         targets: Vec<Target>,
     ) {
-        let Some(held) = self.waiting.get_mut(number) else { return };
-        if held.legs.contains_key(&Target::Others) {
-            held.all_but.retain(|name| all_but.contains(name));
+        let Some(queued) = self.queue.get_mut(number) else { return };
+        if queued.targets.contains_key(&Target::OtherSubscribers) {
+            queued.excluded.retain(|name| all_but.contains(name));
         } else {
-            held.all_but = all_but.to_vec();
+            queued.excluded = all_but.to_vec();
         }
-        targets.iter().for_each(|target| self.waiting.add(number, target, hops));
-        self.waiting.write_custody(ctx, number);
+        targets.iter().for_each(|target| self.queue.add_target(number, target, hops));
+        self.queue.persist_custody(ctx, number);
         self.staged.push(Staged { number, targets, command: None, is_resolved: false });
     }
 
-    /// A message is durable, and may go on to a target.
-    pub(super) fn begin(&mut self, ctx: &Context, number: u64, target: &Target) {
-        if let Some(leg) = self.waiting.leg(number, target).filter(|leg| leg.stage == Stage::Staged) {
-            let too_many = leg.hops.checked_sub(HOPS_FREE).filter(|more| *more > 0);
-            self.rest(ctx, number, target, too_many.map_or(Duration::ZERO, |more| CIRCLING.after(more)));
+    /// Makes a persisted message ready for a target, after a delay if the message appears to be looping.
+    pub(super) fn on_target_persisted(&mut self, ctx: &Context, number: u64, target: &Target) {
+        if let Some(leg) =
+            self.queue.target_state_mut(number, target).filter(|leg| leg.stage == Stage::Staged)
+        {
+            let excess_hops = leg.hops.checked_sub(HOPS_WITHOUT_DELAY_MAX).filter(|more| *more > 0);
+            self.schedule_attempt(
+                ctx,
+                number,
+                target,
+                excess_hops.map_or(Duration::ZERO, |more| LOOP_BACKOFF.delay(more)),
+            );
         }
     }
 
-    /// This node knew who subscribes to a message that it took for all of them.
+    /// Records that this node resolved `Target::OtherSubscribers` of a message into `targets`, so that
+    /// duplicates are recognized.
     pub(super) fn on_resolved(&mut self, number: u64, targets: &[Target]) {
-        let Some(held) = self.waiting.get(number) else { return };
-        let hops = targets.iter().filter_map(|target| held.legs.get(target)).map(|leg| leg.hops).max();
-        self.seen.remember(held.message.id, &Target::Others, hops.unwrap_or(0), held.expires);
+        let Some(queued) = self.queue.get(number) else { return };
+        let hops = targets.iter().filter_map(|target| queued.targets.get(target)).map(|leg| leg.hops).max();
+        self.seen.record(queued.message.id, &Target::OtherSubscribers, hops.unwrap_or(0), queued.expires);
     }
 }
 
 impl Share {
-    fn is_within_bounds(&self) -> bool {
+    fn is_valid(&self) -> bool {
         let all_but = self.all_but.as_ref().map_or(0, Vec::len);
-        let is_for_somebody = !self.subscribers.is_empty() || self.all_but.is_some();
-        is_for_somebody && self.subscribers.len().max(all_but) <= SUBSCRIBERS_MAX
+        let has_targets = !self.subscribers.is_empty() || self.all_but.is_some();
+        has_targets && self.subscribers.len().max(all_but) <= SUBSCRIBERS_MAX
     }
 }

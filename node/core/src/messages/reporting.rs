@@ -1,4 +1,4 @@
-//! What people may know of messages that wait.
+//! Reports on queued messages.
 
 use super::routing::Route;
 use super::{Messages, Target};
@@ -7,50 +7,50 @@ use orbweave_model::{Mono, NodeId, Wall, WorkloadName};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// Topics that are told of one queue.
-const TOPICS_TOLD: usize = 8;
+/// Maximum number of topics reported for one queue.
+const REPORTED_TOPICS_MAX: usize = 8;
 
-/// Messages that wait at this node for one workload.
+/// A summary of the messages queued on this node for one workload.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Queue {
-    /// Which gets them; none where nobody subscribes that this node knows.
+    /// The receiving workload, or `None` if this node knows of no subscriber.
     pub workload: Option<WorkloadName>,
-    /// How many there are.
+    /// Number of messages.
     pub messages: usize,
-    /// Their bytes.
+    /// Total size of the messages.
     pub bytes: u64,
-    /// How long ago the oldest was published.
+    /// Age of the oldest message.
     pub oldest: Duration,
-    /// Some of their topics.
+    /// A sample of the messages' topics.
     pub topics: BTreeSet<String>,
-    /// Where they go.
+    /// The next hop of the messages.
     pub way: Way,
 }
 
-/// Where messages of a [`Queue`] go.
+/// The next hop of the messages in a [`Queue`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Way {
-    /// Instances of this node get them.
+    /// The messages are delivered to local instances.
     Here,
-    /// This node takes them over.
+    /// The messages are forwarded to the given node.
     To(NodeId),
-    /// A node that is out of reach gets them at its next contact.
+    /// The messages wait for the given node's next contact, which starts at the given time.
     Contact(NodeId, Wall),
-    /// Nobody is in reach who could take them.
+    /// No reachable node can accept the messages.
     Nowhere,
 }
 
 impl Messages {
-    /// All that waits, by the workload that it is for.
+    /// Returns a summary of all queued messages, grouped by target.
     pub fn queues(&self, now: Mono) -> Vec<Queue> {
         let mut queues: Vec<(Target, Queue)> = Vec::new();
-        for (_, held) in self.waiting.all() {
-            for target in held.legs.keys() {
+        for (_, queued) in self.queue.iter() {
+            for target in queued.targets.keys() {
                 let at = queues.binary_search_by(|(known, _)| known.cmp(target));
                 let at = at.unwrap_or_else(|at| {
-                    let (workload, way) = (target.workload().cloned(), self.way(target));
+                    let (workload, way) = (target.workload().cloned(), self.next_hop(target));
                     let (oldest, topics) = (Duration::ZERO, BTreeSet::new());
                     let queue = Queue { workload, messages: 0, bytes: 0, oldest, topics, way };
                     queues.insert(at, (target.clone(), queue));
@@ -58,12 +58,13 @@ impl Messages {
                 });
                 let queue = &mut queues[at].1;
                 queue.messages += 1;
-                queue.bytes += held.message.len();
-                // By what is left of its lifetime, which counts also where clocks differ and nodes start anew.
-                let age = held.message.lifetime.saturating_sub(held.left(now));
+                queue.bytes += queued.message.len();
+                // Derive the age from the remaining lifetime, which is robust against clock skew and
+                // restarts.
+                let age = queued.message.lifetime.saturating_sub(queued.remaining_ttl(now));
                 queue.oldest = queue.oldest.max(age);
-                if let Address::Topic(topic) = held.message.to()
-                    && queue.topics.len() < TOPICS_TOLD
+                if let Address::Topic(topic) = queued.message.destination()
+                    && queue.topics.len() < REPORTED_TOPICS_MAX
                 {
                     queue.topics.insert(topic.to_string());
                 }
@@ -72,12 +73,12 @@ impl Messages {
         queues.into_iter().map(|(_, queue)| queue).collect()
     }
 
-    fn way(&self, target: &Target) -> Way {
-        match self.ways.route(target) {
-            Some(Route::Here(_)) => Way::Here,
-            Some(Route::Through(nodes)) => nodes.first().map_or(Way::Nowhere, |node| Way::To(*node)),
-            Some(Route::Waits(Some((node, begins)))) => Way::Contact(*node, *begins),
-            Some(Route::Waits(None) | Route::Nobody) | None => Way::Nowhere,
+    fn next_hop(&self, target: &Target) -> Way {
+        match self.routing.route(target) {
+            Some(Route::Local(_)) => Way::Here,
+            Some(Route::Forward(nodes)) => nodes.first().map_or(Way::Nowhere, |node| Way::To(*node)),
+            Some(Route::Wait(Some((node, begins)))) => Way::Contact(*node, *begins),
+            Some(Route::Wait(None) | Route::Discard) | None => Way::Nowhere,
         }
     }
 }

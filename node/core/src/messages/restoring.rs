@@ -1,6 +1,6 @@
-//! What the disk gave back of messages, and when they end.
+//! Restores messages from disk, and expires messages.
 
-use super::waiting::{Held, Source, Stage};
+use super::waiting::{QueuedMessage, Source, Stage};
 use super::{Messages, Target};
 use crate::context::Context;
 use crate::event::{Event, EventKind};
@@ -10,11 +10,12 @@ use orbweave_model::WorkloadName;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// A message that may be over is looked at again after this while the time is in doubt.
-const TIME_IN_DOUBT: Duration = Duration::from_secs(10);
+/// Delay before a possibly expired message is rechecked while the wall clock is not trusted.
+const UNTRUSTED_CLOCK_RETRY: Duration = Duration::from_secs(10);
 
 impl Messages {
-    /// What this node wrote down in a life before. Half an entry, or one that rotted, is nothing.
+    /// Restores the messages that an earlier incarnation persisted. Incomplete or corrupt entries are
+    /// skipped.
     pub fn restore(&mut self, ctx: &mut Context, entries: Vec<CustodyEntry>) {
         let (mut bundles, mut custodies) = (BTreeMap::<MessageId, Message>::new(), Vec::new());
         for entry in entries {
@@ -25,63 +26,63 @@ impl Messages {
                 CustodyEntry::Custody(custody) => custodies.push(custody),
             }
         }
-        // In the order in which they came.
+        // Restore in order of publication.
         custodies.sort_by_key(|custody| bundles.get(&custody.message).map(|message| message.published));
         for Custody { message, share, expires, left_ms, hops, from } in custodies {
             let Some(message) = bundles.remove(&message) else { continue };
-            let left =
+            let ttl =
                 Duration::from_millis(expires.0.saturating_sub(ctx.wall().0).min(left_ms)).min(LIFETIME_MAX);
             let source = from.map_or_else(|| Source::Workload(message.workload.clone()), Source::Peer);
-            let targets = Target::of(&message, &share);
-            let mut held = Held::new(ctx.now.mono, message, source, left);
-            (held.all_but, held.expires_wall) = (share.all_but.unwrap_or_default(), Some(expires));
-            let number = self.waiting.insert(held);
+            let targets = Target::from_share(&message, &share);
+            let mut queued = QueuedMessage::new(ctx.now.mono, message, source, ttl);
+            (queued.excluded, queued.expires_wall) = (share.all_but.unwrap_or_default(), Some(expires));
+            let number = self.queue.insert(queued);
             for target in targets {
-                self.waiting.add(number, &target, hops);
-                self.waiting.set_stage(number, &target, Stage::Ready);
+                self.queue.add_target(number, &target, hops);
+                self.queue.set_stage(number, &target, Stage::Ready);
             }
         }
     }
 
-    /// Forgets messages whose lifetime is over.
+    /// Removes expired messages.
     pub(super) fn expire(&mut self, ctx: &mut Context) {
         let mut expired = Vec::new();
-        while let Some((_, number)) = self.waiting.first_end().filter(|(at, _)| *at <= ctx.now.mono) {
-            match self.confirm_end(ctx, number) {
-                Some(left) => self.waiting.set_end(number, ctx.now.mono + left),
-                None => expired.extend(self.waiting.remove(ctx, number)),
+        while let Some((_, number)) = self.queue.next_expiry().filter(|(at, _)| *at <= ctx.now.mono) {
+            match self.recheck_expiry(ctx, number) {
+                Some(ttl) => self.queue.set_expiry(number, ctx.now.mono + ttl),
+                None => expired.extend(self.queue.remove(ctx, number)),
             }
         }
-        self.given_up += expired.len() as u64;
-        Self::tell_expired(ctx, &expired);
+        self.dropped_count += expired.len() as u64;
+        Self::report_expired(ctx, &expired);
     }
 
-    /// How long a message is still of use that seems to be over. What a life before wrote down goes by the wall
-    /// clock, once that is sure.
-    fn confirm_end(&mut self, ctx: &Context, number: u64) -> Option<Duration> {
-        let held = self.waiting.get_mut(number)?;
-        let expires = held.expires_wall?;
+    /// Returns the remaining lifetime of a message that appears to have expired, or `None` if it has. A
+    /// restored message expires by the wall clock, once that clock is trusted.
+    fn recheck_expiry(&mut self, ctx: &Context, number: u64) -> Option<Duration> {
+        let queued = self.queue.get_mut(number)?;
+        let expires = queued.expires_wall?;
         if !ctx.may_expire() {
-            return Some(TIME_IN_DOUBT);
+            return Some(UNTRUSTED_CLOCK_RETRY);
         }
-        held.expires_wall = None;
-        let left = Duration::from_millis(expires.0.saturating_sub(ctx.wall().0)).min(held.message.lifetime);
-        Some(left).filter(|left| !left.is_zero())
+        queued.expires_wall = None;
+        let ttl = Duration::from_millis(expires.0.saturating_sub(ctx.wall().0)).min(queued.message.lifetime);
+        Some(ttl).filter(|ttl| !ttl.is_zero())
     }
 
-    /// Tells people of messages that ended before all had them, once for each workload that published some.
-    fn tell_expired(ctx: &mut Context, expired: &[Held]) {
-        let mut by_workload: BTreeMap<&WorkloadName, Vec<&Held>> = BTreeMap::new();
-        for held in expired {
-            by_workload.entry(&held.message.workload).or_default().push(held);
+    /// Emits an event for messages that expired undelivered, one per publishing workload.
+    fn report_expired(ctx: &mut Context, expired: &[QueuedMessage]) {
+        let mut by_workload: BTreeMap<&WorkloadName, Vec<&QueuedMessage>> = BTreeMap::new();
+        for queued in expired {
+            by_workload.entry(&queued.message.workload).or_default().push(queued);
         }
         for (workload, all) in by_workload {
-            let missing = all.iter().flat_map(|held| held.legs.keys()).find_map(Target::workload);
-            let text = format!("the lifetime of {} messages of {workload} is over", all.len());
+            let missing = all.iter().flat_map(|queued| queued.targets.keys()).find_map(Target::workload);
+            let text = format!("{} messages published by {workload} expired", all.len());
             let event = Event::new(EventKind::MessageExpired, text).of(workload);
             ctx.notify(event.because(match missing {
-                Some(missing) => format!("no replica of {missing} was in reach, or none took them"),
-                None => "nobody subscribed".to_owned(),
+                Some(missing) => format!("no replica of {missing} was reachable, or none accepted them"),
+                None => "there were no subscribers".to_owned(),
             }));
         }
     }

@@ -1,10 +1,11 @@
-//! Where messages go next: to an instance of this node, to the nearest node that runs their workload, through the
-//! gateways of another zone, or, where none of these is in reach, to the station that meets a satellite first.
+//! Chooses the next hop of queued messages: a local instance, the nearest node that runs the workload, the
+//! gateways to another zone or, if none of these is reachable, the station with the earliest contact to a
+//! satellite.
 
 use super::sending::Peer;
-use super::view::{Known, View};
+use super::view::{View, WorkloadStatus};
 use super::waiting::Stage;
-use super::{LOOK_EVERY, LOOK_EVERY_IN_THE_DARK, Messages, Target};
+use super::{DARK_ROUTE_REFRESH_INTERVAL, Messages, ROUTE_REFRESH_INTERVAL, Target};
 use crate::context::Context;
 use crate::event::{Event, EventKind};
 use crate::messaging::{Address, Topic};
@@ -13,181 +14,188 @@ use orbweave_model::{InstanceId, Mono, NodeId, Wall, WorkloadName};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// The contacts of a satellite are computed anew after this: its elements or its stations may have changed.
-const PLAN_HOLDS: Duration = Duration::from_secs(600);
-/// Contacts that one plan may hold.
+/// How long a satellite's predicted contacts are cached. Its orbital elements or its stations may change.
+const PLAN_TTL: Duration = Duration::from_secs(600);
+/// Maximum number of contacts in one contact plan.
 const CONTACTS_MAX: usize = 4_096;
-/// What a link on land carries a second at least.
-const LAND_BYTES_S: u64 = 1_000_000;
-/// People are told of what waits for so long.
-const WAITS_TOLD: Duration = Duration::from_secs(10);
+/// Assumed minimum throughput of a terrestrial link, in bytes per second.
+const GROUND_BYTES_PER_SEC: u64 = 1_000_000;
+/// How long messages are queued before an event reports them.
+const REPORT_QUEUED_AFTER: Duration = Duration::from_secs(10);
 
-/// Where messages for one target go.
+/// The route of the messages for one target.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Route {
-    /// To one of these instances of this node.
-    Here(Vec<(u32, InstanceId)>),
-    /// To the first of these nodes that takes them.
-    Through(Vec<NodeId>),
-    /// They wait: for this contact of a node on scheduled links, if one is known.
-    Waits(Option<(NodeId, Wall)>),
-    /// Nobody wants them any more.
-    Nobody,
+    /// Deliver to one of these local instances.
+    Local(Vec<(u32, InstanceId)>),
+    /// Forward to the first of these nodes that accepts the messages.
+    Forward(Vec<NodeId>),
+    /// Keep the messages queued. Holds the next contact of a node on scheduled links, if one is known.
+    Wait(Option<(NodeId, Wall)>),
+    /// Drop the messages, because their recipient no longer exists.
+    Discard,
 }
 
-/// The routes of all targets for which something waits.
+/// The routes of all targets that have queued messages.
 #[derive(Debug, Default)]
-pub(super) struct Ways {
+pub(super) struct RoutingTable {
     routes: BTreeMap<Target, Route>,
-    look_at: Mono,
-    plans: BTreeMap<NodeId, Plan>,
-    /// Whether contacts were computed since the last look: that takes long where there are many stations.
+    refresh_at: Mono,
+    plans: BTreeMap<NodeId, CachedContacts>,
+    /// Whether contacts were predicted since the last refresh. Prediction is slow with many stations, so it
+    /// runs at most once per refresh.
     has_planned: bool,
-    /// Targets of which people were told that messages for them wait.
-    told: BTreeSet<Target>,
+    /// Targets whose queued messages have been reported in an event.
+    reported: BTreeSet<Target>,
 }
 
-/// The next contacts of a node on scheduled links.
+/// The cached upcoming contacts of a node on scheduled links.
 #[derive(Debug)]
-struct Plan {
-    computed: Mono,
+struct CachedContacts {
+    computed_at: Mono,
     contacts: Vec<Contact<NodeId>>,
 }
 
-impl Ways {
-    /// When routes are to be found anew.
-    pub fn look_at(&self) -> Mono {
-        self.look_at
+impl RoutingTable {
+    /// Returns when the routes must be recomputed.
+    pub fn refresh_at(&self) -> Mono {
+        self.refresh_at
     }
 
-    /// Something changed on which they depend.
-    pub fn look_soon(&mut self) {
-        self.look_at = Mono(0);
+    /// Forces the routes to be recomputed at the next opportunity.
+    pub fn invalidate(&mut self) {
+        self.refresh_at = Mono(0);
     }
 
     pub fn route(&self, target: &Target) -> Option<&Route> {
         self.routes.get(target)
     }
 
-    /// Targets that have instances here.
-    pub fn here(&self) -> Vec<(Target, Vec<(u32, InstanceId)>)> {
+    /// Returns the targets that have local instances, with those instances.
+    pub fn local_targets(&self) -> Vec<(Target, Vec<(u32, InstanceId)>)> {
         let here = |(target, route): (&Target, &Route)| match route {
-            Route::Here(instances) => Some((target.clone(), instances.clone())),
+            Route::Local(instances) => Some((target.clone(), instances.clone())),
             _ => None,
         };
         self.routes.iter().filter_map(here).collect()
     }
 
-    /// Targets that are reached through other nodes.
-    pub fn through(&self) -> impl Iterator<Item = (&Target, &[NodeId])> {
+    /// Returns the targets that are reached through other nodes, with those nodes.
+    pub fn forwarded_targets(&self) -> impl Iterator<Item = (&Target, &[NodeId])> {
         self.routes.iter().filter_map(|(target, route)| match route {
-            Route::Through(nodes) => Some((target, &nodes[..])),
+            Route::Forward(nodes) => Some((target, &nodes[..])),
             _ => None,
         })
     }
 }
 
 impl Messages {
-    /// Finds routes anew for all that waits.
-    pub(super) fn look(&mut self, ctx: &mut Context, view: &View<'_>) {
-        let is_dark = view.is_scheduled && view.others.hosts().is_empty();
-        self.ways.look_at = ctx.now.mono + if is_dark { LOOK_EVERY_IN_THE_DARK } else { LOOK_EVERY };
-        self.ways.routes.clear();
-        self.ways.has_planned = false;
-        self.ways.told.retain(|target| self.waiting.ready().contains_key(target));
-        let recent = |peer: &Peer| peer.is_recent(ctx.now.mono);
-        self.peers.retain(|node, peer| view.others.is_linked(*node) || recent(peer));
-        self.ways.plans.retain(|_, plan| plan.computed + PLAN_HOLDS > ctx.now.mono);
+    /// Clears all routes so that they are recomputed, prunes stale state, and checks for new subscribers.
+    pub(super) fn refresh_routes(&mut self, ctx: &mut Context, view: &View<'_>) {
+        let is_dark = view.is_scheduled && view.queries.hosts().is_empty();
+        self.routing.refresh_at =
+            ctx.now.mono + if is_dark { DARK_ROUTE_REFRESH_INTERVAL } else { ROUTE_REFRESH_INTERVAL };
+        self.routing.routes.clear();
+        self.routing.has_planned = false;
+        self.routing.reported.retain(|target| self.queue.ready().contains_key(target));
+        let recent = |peer: &Peer| peer.has_recent_contact(ctx.now.mono);
+        self.peers.retain(|node, peer| view.queries.is_linked(*node) || recent(peer));
+        self.routing.plans.retain(|_, plan| plan.computed_at + PLAN_TTL > ctx.now.mono);
         if !view.is_scheduled && view.is_settled {
             self.find_subscribers(ctx, view);
         }
     }
 
-    /// Finds the routes of targets for which messages came since.
+    /// Computes routes for the targets that have ready messages but no route yet.
     pub(super) fn find_routes(&mut self, ctx: &mut Context, view: &View<'_>) {
-        let new = |target: &&Target| !self.ways.routes.contains_key(*target);
-        for target in self.waiting.ready().keys().filter(new).cloned().collect::<Vec<_>>() {
+        let new = |target: &&Target| !self.routing.routes.contains_key(*target);
+        for target in self.queue.ready().keys().filter(new).cloned().collect::<Vec<_>>() {
             let route = self.find_route(ctx, view, &target);
-            if route == Route::Nobody {
+            if route == Route::Discard {
                 self.drop_all(ctx, &target);
             } else {
-                self.tell(ctx, view, &target, &route);
+                self.report_stalled(ctx, view, &target, &route);
             }
-            self.ways.routes.insert(target, route);
+            self.routing.routes.insert(target, route);
         }
     }
 
-    /// Somebody may subscribe by now to what nobody did.
+    /// Assigns messages that had no subscribers to workloads that have subscribed since.
     fn find_subscribers(&mut self, ctx: &mut Context, view: &View<'_>) {
-        let waiting = self.waiting.ready().get(&Target::Others);
+        let waiting = self.queue.ready().get(&Target::OtherSubscribers);
         let numbers: Vec<u64> = waiting.into_iter().flatten().map(|(_, number)| *number).collect();
         let mut subscribers: BTreeMap<Topic, Vec<WorkloadName>> = BTreeMap::new();
         for number in numbers {
-            let Some(held) = self.waiting.get(number) else { continue };
-            let Address::Topic(topic) = held.message.to() else { continue };
-            let all = subscribers.entry(topic.clone()).or_insert_with(|| view.others.subscribers(topic));
-            let mut new =
-                all.iter().filter(|name| !held.all_but.contains(name)).cloned().map(Target::One).peekable();
+            let Some(queued) = self.queue.get(number) else { continue };
+            let Address::Topic(topic) = queued.message.destination() else { continue };
+            let all = subscribers.entry(topic.clone()).or_insert_with(|| view.queries.subscribers(topic));
+            let mut new = all
+                .iter()
+                .filter(|name| !queued.excluded.contains(name))
+                .cloned()
+                .map(Target::Workload)
+                .peekable();
             if new.peek().is_none() {
                 continue;
             }
-            let hops = held.legs.get(&Target::Others).map_or(0, |leg| leg.hops);
-            let (now, left) = (ctx.now.mono, held.left(ctx.now.mono));
-            let is_old = |target: &Target| self.seen.covers(now, held.message.id, target, hops, left);
-            // After a crash they are found again.
-            for target in new.filter(|target| !is_old(target)).collect::<Vec<_>>() {
-                self.waiting.add(number, &target, hops);
-                self.waiting.set_stage(number, &target, Stage::Ready);
+            let hops = queued.targets.get(&Target::OtherSubscribers).map_or(0, |leg| leg.hops);
+            let (now, ttl) = (ctx.now.mono, queued.remaining_ttl(ctx.now.mono));
+            let is_duplicate =
+                |target: &Target| self.seen.is_duplicate(now, queued.message.id, target, hops, ttl);
+            // The new targets need not be persisted first: they are resolved again after a crash.
+            for target in new.filter(|target| !is_duplicate(target)).collect::<Vec<_>>() {
+                self.queue.add_target(number, &target, hops);
+                self.queue.set_stage(number, &target, Stage::Ready);
             }
-            self.waiting.conclude(ctx, number, &Target::Others);
+            self.queue.remove_target(ctx, number, &Target::OtherSubscribers);
         }
     }
 
     fn find_route(&mut self, ctx: &Context, view: &View<'_>, target: &Target) -> Route {
-        match self.find_way(ctx, view, target) {
-            // Whoever drains a node may take its disk away.
-            Route::Waits(None) if view.is_drained => through(view.others.neighbours()),
+        match self.route_to_target(ctx, view, target) {
+            // A drained node's disk may be removed, so pass its messages to a neighbour.
+            Route::Wait(None) if view.is_drained => forward_or_wait(view.queries.neighbours()),
             route => route,
         }
     }
 
-    fn find_way(&mut self, ctx: &Context, view: &View<'_>, target: &Target) -> Route {
-        let (workload, waits_at) = match target {
-            Target::Others if view.is_scheduled => return through(view.others.hosts()),
-            Target::Others => return Route::Waits(None),
-            Target::One(workload) => (workload, None),
+    fn route_to_target(&mut self, ctx: &Context, view: &View<'_>, target: &Target) -> Route {
+        let (workload, inbox_node) = match target {
+            Target::OtherSubscribers if view.is_scheduled => return forward_or_wait(view.queries.hosts()),
+            Target::OtherSubscribers => return Route::Wait(None),
+            Target::Workload(workload) => (workload, None),
             Target::Inbox(node, workload) => (workload, Some(*node)),
         };
-        if waits_at.is_none_or(|node| node == ctx.me) {
-            let here = view.others.instances(workload);
+        if inbox_node.is_none_or(|node| node == ctx.me) {
+            let here = view.queries.instances(workload);
             if !here.is_empty() {
-                return Route::Here(here);
+                return Route::Local(here);
             }
         }
-        if waits_at == Some(ctx.me) || view.others.known(workload) == Known::Deleted {
-            return Route::Nobody;
+        if inbox_node == Some(ctx.me) || view.queries.workload_status(workload) == WorkloadStatus::Deleted {
+            return Route::Discard;
         }
         if view.is_scheduled {
-            return through(view.others.hosts());
+            return forward_or_wait(view.queries.hosts());
         }
-        let holders = waits_at.map_or_else(|| view.others.holders(workload), |node| vec![node]);
-        let linked = holders.iter().copied().filter(|node| view.others.is_linked(*node));
-        let nodes: Vec<NodeId> = linked.chain(view.others.gateways(workload)).collect();
+        let holders = inbox_node.map_or_else(|| view.queries.holders(workload), |node| vec![node]);
+        let linked = holders.iter().copied().filter(|node| view.queries.is_linked(*node));
+        let nodes: Vec<NodeId> = linked.chain(view.queries.gateways(workload)).collect();
         if !nodes.is_empty() {
-            return Route::Through(nodes);
+            return Route::Forward(nodes);
         }
-        let dark = holders.into_iter().filter(|node| view.others.is_scheduled(*node));
-        let first = dark.filter_map(|node| self.meet(ctx, view, node, target)).min();
+        let dark = holders.into_iter().filter(|node| view.queries.is_scheduled(*node));
+        let first = dark.filter_map(|node| self.plan_contact_route(ctx, view, node, target)).min();
         match first {
-            Some((_, next, node, begins)) if next == node => Route::Waits(Some((node, begins))),
-            Some((_, next, ..)) => Route::Through(vec![next]),
-            None => Route::Waits(None),
+            Some((_, next, node, begins)) if next == node => Route::Wait(Some((node, begins))),
+            Some((_, next, ..)) => Route::Forward(vec![next]),
+            None => Route::Wait(None),
         }
     }
 
-    /// When the most urgent message for a target reaches a node that is out of reach now, which node is next on the
-    /// way there, and when the contact begins.
-    fn meet(
+    /// Plans the delivery of a target's most urgent message to `node`, which is currently out of reach.
+    /// Returns the arrival time, the next hop, `node`, and the start of the contact.
+    fn plan_contact_route(
         &mut self,
         ctx: &Context,
         view: &View<'_>,
@@ -195,74 +203,80 @@ impl Messages {
         target: &Target,
     ) -> Option<(Micros, NodeId, NodeId, Wall)> {
         let now = ctx.wall();
-        let (_, number) = self.waiting.ready().get(target)?.first()?;
-        let held = self.waiting.get(*number)?;
-        if !self.ways.plans.contains_key(&node) && std::mem::replace(&mut self.ways.has_planned, true) {
+        let (_, number) = self.queue.ready().get(target)?.first()?;
+        let queued = self.queue.get(*number)?;
+        if !self.routing.plans.contains_key(&node) && std::mem::replace(&mut self.routing.has_planned, true) {
             return None;
         }
-        let plan = self
-            .ways
-            .plans
-            .entry(node)
-            .or_insert_with(|| Plan { computed: ctx.now.mono, contacts: view.others.contacts(node, now) });
-        let mut ahead = ContactPlan::bounded(CONTACTS_MAX);
+        let plan = self.routing.plans.entry(node).or_insert_with(|| CachedContacts {
+            computed_at: ctx.now.mono,
+            contacts: view.queries.contacts(node, now),
+        });
+        let mut upcoming = ContactPlan::bounded(CONTACTS_MAX);
         for contact in plan.contacts.iter().filter(|contact| contact.window.ends > now) {
             let host = contact.from;
             let seconds = contact.window.ends.0.saturating_sub(contact.window.begins.0) / 1_000;
-            // Each host is added once: a second contact of it finds the way there already.
-            let _ = ahead.add(contact.clone(), (self.options.pass_bytes_max / seconds.max(1)).max(1));
-            if host != ctx.me && view.others.is_linked(host) {
-                let delay = DelayRange::constant(view.others.round_trip(host).as_micros() as u64 / 2);
-                let _ = ahead.add(Contact::always(ctx.me, host, delay), LAND_BYTES_S);
+            // The ground link to each host is added only once; for a later contact of the same host it
+            // already exists.
+            let _ = upcoming.add(contact.clone(), (self.options.pass_bytes_max / seconds.max(1)).max(1));
+            if host != ctx.me && view.queries.is_linked(host) {
+                let delay = DelayRange::constant(view.queries.round_trip(host).as_micros() as u64 / 2);
+                let _ = upcoming.add(Contact::always(ctx.me, host, delay), GROUND_BYTES_PER_SEC);
             }
         }
         let shipment = Shipment {
             from: ctx.me,
             to: node,
-            bytes: held.message.len(),
+            bytes: queued.message.len(),
             ready: now,
-            deadline: now + held.left(ctx.now.mono),
+            deadline: now + queued.remaining_ttl(ctx.now.mono),
         };
-        let route = ahead.earliest_arrival(&shipment)?;
+        let route = upcoming.earliest_arrival(&shipment)?;
         Some((route.arrives, route.hops.first()?.to, node, route.hops.last()?.contact_begins))
     }
 
-    /// Nobody wants what waits for a target.
+    /// Drops the ready messages of a target that no longer exists.
     fn drop_all(&mut self, ctx: &mut Context, target: &Target) {
-        let places = self.waiting.ready().get(target).cloned().unwrap_or_default();
-        for (_, number) in &places {
-            self.waiting.conclude(ctx, *number, target);
+        let entries = self.queue.ready().get(target).cloned().unwrap_or_default();
+        for (_, number) in &entries {
+            self.queue.remove_target(ctx, *number, target);
         }
-        self.given_up += places.len() as u64;
-        // An answer that nobody waits for any more is no news.
-        if let Target::One(workload) = target {
-            let text = format!("{} messages for {workload} are dropped: it is deleted", places.len());
+        self.dropped_count += entries.len() as u64;
+        // Dropping a reply whose requester is gone does not warrant an event.
+        if let Target::Workload(workload) = target {
+            let text = format!("dropped {} messages for {workload}: the workload was deleted", entries.len());
             ctx.notify(Event::new(EventKind::MessageDropped, text).of(workload));
         }
     }
 
-    /// Tells people what waits, once until it goes on.
-    fn tell(&mut self, ctx: &mut Context, view: &View<'_>, target: &Target, route: &Route) {
-        let Route::Waits(contact) = route else {
-            self.ways.told.remove(target);
+    /// Emits an event if a target's messages have been waiting for a route for too long. Does not repeat it
+    /// until the target has had a route.
+    fn report_stalled(&mut self, ctx: &mut Context, view: &View<'_>, target: &Target, route: &Route) {
+        let Route::Wait(contact) = route else {
+            self.routing.reported.remove(target);
             return;
         };
         let Some(workload) = target.workload() else { return };
-        let places = self.waiting.ready().get(target);
-        let oldest = places.into_iter().flatten().filter_map(|(_, number)| self.waiting.get(*number));
-        let is_old = |since: Mono| since + WAITS_TOLD <= ctx.now.mono;
-        let count = places.map_or(0, BTreeSet::len);
-        if !oldest.into_iter().any(|held| is_old(held.since)) || !self.ways.told.insert(target.clone()) {
+        let entries = self.queue.ready().get(target);
+        let oldest = entries.into_iter().flatten().filter_map(|(_, number)| self.queue.get(*number));
+        let is_old = |since: Mono| since + REPORT_QUEUED_AFTER <= ctx.now.mono;
+        let count = entries.map_or(0, BTreeSet::len);
+        if !oldest.into_iter().any(|queued| is_old(queued.queued_at))
+            || !self.routing.reported.insert(target.clone())
+        {
             return;
         }
-        let event = Event::new(EventKind::MessagesWait, format!("{count} messages for {workload} wait"));
+        let event =
+            Event::new(EventKind::MessagesWait, format!("{count} messages for {workload} are queued"));
         ctx.notify(event.of(workload).because(match contact {
-            Some((node, begins)) => format!("{} is in reach again at {begins} UTC", view.others.name(*node)),
-            None => "no replica of it is in reach".to_owned(),
+            Some((node, begins)) => {
+                format!("{} will be reachable again at {begins} UTC", view.queries.name(*node))
+            }
+            None => "no replica of the workload is reachable".to_owned(),
         }));
     }
 }
 
-fn through(nodes: Vec<NodeId>) -> Route {
-    if nodes.is_empty() { Route::Waits(None) } else { Route::Through(nodes) }
+fn forward_or_wait(nodes: Vec<NodeId>) -> Route {
+    if nodes.is_empty() { Route::Wait(None) } else { Route::Forward(nodes) }
 }

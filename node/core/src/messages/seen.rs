@@ -1,11 +1,12 @@
-//! Which messages this node saw to and does not have any more, so that an old copy of one is not taken for news.
+//! Duplicate detection for messages that this node has already delivered or forwarded.
 //!
-//! Each time that a message is handed over it counts one hop more. A copy that made no more hops than the one which
-//! this node handed on is older: whoever took that one over has the message, or saw to it. A copy that made more came
-//! back, and is taken. So two nodes that hand a message to each other at the same moment never both forget it.
+//! Each custody transfer increments a message's hop count. A copy with no more hops than the one this node
+//! forwarded is a duplicate: the node that took custody still has the message or has dealt with it. A copy
+//! with more hops has looped back, and is accepted. Two nodes that transfer a message to each other
+//! simultaneously therefore never both discard it.
 //!
-//! A copy that is of use for longer than the one which was handed on is news as well: whoever sent that one may have
-//! lied, so that it ended on its way.
+//! A copy with a longer remaining lifetime than the forwarded one is also accepted: the sender of the earlier
+//! copy may have understated the lifetime, so that it expired in transit.
 
 use super::Target;
 use crate::messaging::MessageId;
@@ -13,46 +14,47 @@ use orbweave_model::Mono;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-/// Messages that are remembered, once for each workload.
+/// Maximum number of remembered (message, target) pairs.
 const SEEN_MAX: usize = 131_072;
-/// Each hop makes a message live longer by the time that it is on the way.
-const ON_THE_WAY: Duration = Duration::from_secs(30);
-/// More hops than any copy makes: an instance took the message.
+/// Tolerance when comparing the expiry of two copies. Each hop extends a message's lifetime by its transit
+/// time.
+const TRANSIT_TOLERANCE: Duration = Duration::from_secs(30);
+/// Sentinel hop count, above any real one, that marks a message as delivered to an instance.
 pub(super) const DELIVERED: u32 = u32::MAX;
 
-/// How often a message was handed over that is handed over once more.
-pub(super) fn next(hops: u32) -> u32 {
+/// Returns the hop count after one more transfer.
+pub(super) fn increment_hops(hops: u32) -> u32 {
     hops.saturating_add(1).min(DELIVERED - 1)
 }
 
-/// Each by the beginning of a hash: to find two of one key takes as long as to break a cipher.
+/// A truncated hash of a message ID and a target. Finding a collision is computationally infeasible.
 type Key = [u8; 16];
 
-/// A copy that was handed on, or delivered.
+/// The hop count and expiry of a copy that was forwarded or delivered.
 #[derive(Debug, Clone, Copy)]
-struct Copied {
+struct SeenCopy {
     hops: u32,
-    ends: Mono,
+    expires_at: Mono,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Seen {
-    copies: BTreeMap<Key, Copied>,
+    copies: BTreeMap<Key, SeenCopy>,
     order: VecDeque<Key>,
 }
 
 impl Seen {
-    /// A copy that ends then was handed on after so many hops, or delivered.
-    pub fn remember(&mut self, message: MessageId, target: &Target, hops: u32, ends: Mono) {
+    /// Records that a copy with this hop count and expiry was forwarded or delivered.
+    pub fn record(&mut self, message: MessageId, target: &Target, hops: u32, expires_at: Mono) {
         let key = key(message, target);
         let known = self.copies.entry(key).or_insert_with(|| {
             self.order.push_back(key);
-            Copied { hops, ends }
+            SeenCopy { hops, expires_at }
         });
-        if ends > known.ends + ON_THE_WAY {
-            *known = Copied { hops, ends };
-        } else if ends + ON_THE_WAY >= known.ends {
-            *known = Copied { hops: hops.max(known.hops), ends: ends.max(known.ends) };
+        if expires_at > known.expires_at + TRANSIT_TOLERANCE {
+            *known = SeenCopy { hops, expires_at };
+        } else if expires_at + TRANSIT_TOLERANCE >= known.expires_at {
+            *known = SeenCopy { hops: hops.max(known.hops), expires_at: expires_at.max(known.expires_at) };
         }
         if self.order.len() > SEEN_MAX
             && let Some(oldest) = self.order.pop_front()
@@ -61,13 +63,24 @@ impl Seen {
         }
     }
 
-    /// Whether a copy that made so many hops, and is of use for so long, is an old one.
-    pub fn covers(&self, now: Mono, message: MessageId, target: &Target, hops: u32, left: Duration) -> bool {
-        let ends_by_then = |seen: &Copied| now + left <= seen.ends + ON_THE_WAY.min(left / 4);
-        // Copies that made all hops there are cannot be told apart by them: one too many is better than none.
+    /// Returns whether a copy with this hop count and remaining lifetime is a duplicate of one that was
+    /// already handled.
+    pub fn is_duplicate(
+        &self,
+        now: Mono,
+        message: MessageId,
+        target: &Target,
+        hops: u32,
+        ttl: Duration,
+    ) -> bool {
+        let expires_no_later =
+            |seen: &SeenCopy| now + ttl <= seen.expires_at + TRANSIT_TOLERANCE.min(ttl / 4);
+        // Copies with a saturated hop count cannot be ordered. Accept them, since a duplicate is better than
+        // a loss.
         let is_counted = hops < DELIVERED - 1;
-        let is_old =
-            |seen: &Copied| seen.hops == DELIVERED || (is_counted && hops <= seen.hops && ends_by_then(seen));
+        let is_old = |seen: &SeenCopy| {
+            seen.hops == DELIVERED || (is_counted && hops <= seen.hops && expires_no_later(seen))
+        };
         self.copies.get(&key(message, target)).is_some_and(is_old)
     }
 }
@@ -92,43 +105,52 @@ mod tests {
     }
 
     #[test]
-    fn older_copies_are_known_until_many_others_came() {
-        let (mut seen, target, now) = (Seen::default(), Target::Others, Mono(0));
-        seen.remember(message(0), &target, 3, now + DAY);
-        let covers = |seen: &Seen, n, hops| seen.covers(now, message(n), &target, hops, DAY);
-        assert!(covers(&seen, 0, 3) && !covers(&seen, 0, 4));
-        assert!(!seen.covers(now, message(0), &Target::One("shop".parse().unwrap()), 1, DAY));
-        seen.remember(message(0), &target, 1, now + DAY);
-        assert!(covers(&seen, 0, 3), "the most hops count");
+    fn duplicates_are_detected_until_the_entry_is_evicted() {
+        let (mut seen, target, now) = (Seen::default(), Target::OtherSubscribers, Mono(0));
+        seen.record(message(0), &target, 3, now + DAY);
+        let is_duplicate = |seen: &Seen, n, hops| seen.is_duplicate(now, message(n), &target, hops, DAY);
+        assert!(is_duplicate(&seen, 0, 3) && !is_duplicate(&seen, 0, 4));
+        assert!(!seen.is_duplicate(now, message(0), &Target::Workload("shop".parse().unwrap()), 1, DAY));
+        seen.record(message(0), &target, 1, now + DAY);
+        assert!(is_duplicate(&seen, 0, 3), "the highest hop count is kept");
         for n in 1..=SEEN_MAX as u32 {
-            seen.remember(message(n), &target, DELIVERED, now + DAY);
+            seen.record(message(n), &target, DELIVERED, now + DAY);
         }
-        assert!(!covers(&seen, 0, 0), "the oldest is forgotten");
-        assert!(covers(&seen, 1, DELIVERED - 1));
-        seen.remember(message(2), &Target::One("shop".parse().unwrap()), DELIVERED - 1, now + DAY);
-        assert!(!seen.covers(now, message(2), &Target::One("shop".parse().unwrap()), DELIVERED - 1, DAY));
+        assert!(!is_duplicate(&seen, 0, 0), "the oldest entry is evicted");
+        assert!(is_duplicate(&seen, 1, DELIVERED - 1));
+        seen.record(message(2), &Target::Workload("shop".parse().unwrap()), DELIVERED - 1, now + DAY);
+        assert!(!seen.is_duplicate(
+            now,
+            message(2),
+            &Target::Workload("shop".parse().unwrap()),
+            DELIVERED - 1,
+            DAY
+        ));
         assert_eq!((seen.copies.len(), seen.order.len()), (SEEN_MAX, SEEN_MAX));
     }
 
     #[test]
-    fn a_copy_that_ended_early_hides_none_that_lives_longer() {
-        let (mut seen, target, now) = (Seen::default(), Target::Others, Mono(0));
+    fn a_short_lived_copy_does_not_suppress_a_longer_lived_one() {
+        let (mut seen, target, now) = (Seen::default(), Target::OtherSubscribers, Mono(0));
         let minute = Duration::from_secs(60);
-        seen.remember(message(0), &target, 900, now + minute);
-        assert!(seen.covers(now, message(0), &target, 3, minute));
+        seen.record(message(0), &target, 900, now + minute);
+        assert!(seen.is_duplicate(now, message(0), &target, 3, minute));
         assert!(
-            !seen.covers(now, message(0), &target, 3, DAY),
-            "a liar's copy, of which this is the true one"
+            !seen.is_duplicate(now, message(0), &target, 3, DAY),
+            "a copy with an understated lifetime must not suppress the genuine one"
         );
-        seen.remember(message(0), &target, 3, now + DAY);
-        assert!(seen.covers(now, message(0), &target, 3, DAY));
+        seen.record(message(0), &target, 3, now + DAY);
+        assert!(seen.is_duplicate(now, message(0), &target, 3, DAY));
         assert!(
-            !seen.covers(now, message(0), &target, 4, DAY),
-            "the hops of the short one do not count any more"
+            !seen.is_duplicate(now, message(0), &target, 4, DAY),
+            "the hop count of the short-lived copy is discarded"
         );
-        seen.remember(message(0), &target, 900, now + minute);
-        assert!(!seen.covers(now, message(0), &target, 4, DAY));
-        seen.remember(message(0), &target, DELIVERED, now + DAY);
-        assert!(seen.covers(now, message(0), &target, 7, 30 * DAY), "delivered is delivered");
+        seen.record(message(0), &target, 900, now + minute);
+        assert!(!seen.is_duplicate(now, message(0), &target, 4, DAY));
+        seen.record(message(0), &target, DELIVERED, now + DAY);
+        assert!(
+            seen.is_duplicate(now, message(0), &target, 7, 30 * DAY),
+            "every copy of a delivered message is a duplicate"
+        );
     }
 }

@@ -1,12 +1,12 @@
-//! Messages that other nodes take over. The most urgent go first, and no more at a time than a peer keeps up with.
+//! Transfers custody of messages to other nodes, most urgent first, with flow control per peer.
 //!
-//! A message is forgotten here once the peer says that it has it on its disk. Where that is in doubt (the link went,
-//! or nothing was heard), the peer is asked first whether it lacks it, so that no contact is spent on bytes that
-//! arrived in the one before. So is every peer that has not answered yet: the first release never does, and is
-//! never given a message.
+//! A message is removed from this node once the peer confirms that it has persisted it. If the outcome is
+//! unknown (the link went down or the transfer timed out), the message is first offered, so that no contact
+//! time is wasted on bytes that already arrived. A peer that has not responded yet also gets only offers.
+//! Nodes of the first release never respond, and so are never sent a message.
 
 use super::view::View;
-use super::waiting::{Place, Stage};
+use super::waiting::{QueuePosition, Stage};
 use super::{Messages, Target, Timer, seen};
 use crate::common::Backoff;
 use crate::context::Context;
@@ -19,91 +19,106 @@ use rand::RngExt;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Bytes on the way to one peer at first, and at most. As many more as it took over may follow.
+/// Initial and maximum send window per peer. The window grows by the size of each acknowledged transfer.
 const WINDOW_BYTES: (u64, u64) = (64 << 10, 4 << 20);
-/// Messages on the way to one peer.
+/// Maximum number of messages in flight to one peer.
 const WINDOW_MESSAGES: usize = 64;
-/// A peer that takes a message over says so within this, and the time that the bytes take over the slowest link.
-const ANSWERED_WITHIN: Duration = Duration::from_secs(10);
-const SLOWEST_BYTES_S: u64 = 32 << 10;
-/// A peer that does not answer is left alone for a while.
-const PAUSE: Backoff = Backoff { first: Duration::from_secs(5), longest: Duration::from_secs(60) };
-/// One that has no room.
-const FULL_PAUSE: Duration = Duration::from_secs(10);
-/// Messages that one letter offers: it holds them also where each is for as many workloads as may be.
-const OFFERED_AT_ONCE: usize = 16;
-/// What may have arrived waits for the peer's link to return before another one gets it.
-const DOUBT_REST: Duration = Duration::from_secs(5);
-/// Between two attempts where a peer refuses a message.
-const RETRY: Backoff = Backoff { first: Duration::from_secs(1), longest: Duration::from_secs(60) };
-/// A contact is another one after so long without any message.
-const BETWEEN_CONTACTS: Duration = Duration::from_secs(300);
+/// Timeout for a peer's response, in addition to the transmission time over the slowest supported link.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
+const SLOWEST_LINK_BYTES_PER_SEC: u64 = 32 << 10;
+/// Backoff before sending again to a peer that did not respond.
+const UNRESPONSIVE_BACKOFF: Backoff =
+    Backoff { initial: Duration::from_secs(5), max: Duration::from_secs(60) };
+/// Delay before sending again to a peer whose queue is full.
+const PEER_FULL_DELAY: Duration = Duration::from_secs(10);
+/// Maximum number of offers sent in one custody message. They fit even if each has the maximum number of
+/// subscribers.
+const OFFER_BATCH_MAX: usize = 16;
+/// How long a message with an unconfirmed transfer waits for the peer's link to return before another peer
+/// may get it.
+const UNCONFIRMED_RETRY_DELAY: Duration = Duration::from_secs(5);
+/// Backoff between attempts to transfer a message that a peer rejected.
+const RETRY: Backoff = Backoff { initial: Duration::from_secs(1), max: Duration::from_secs(60) };
+/// Idle time after which the next transfer counts as part of a new contact.
+const CONTACT_IDLE_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// What a peer was asked to take over.
+/// A transfer or offer that awaits a peer's response.
 #[derive(Debug)]
-pub(super) struct Sent {
+pub(super) struct PendingTransfer {
     to: NodeId,
     number: u64,
     targets: Vec<Target>,
-    /// On the way; none of an offer.
+    /// Bytes in flight. Zero for an offer.
     bytes: u64,
-    /// The peer is to answer by then.
-    until: Mono,
+    /// When the request times out.
+    deadline: Mono,
 }
 
-/// A peer that takes messages over.
+/// Flow-control state for a peer that this node transfers messages to.
 #[derive(Debug)]
 pub(super) struct Peer {
-    /// Whether it answered since its link is up.
-    answers: bool,
-    window: u64,
-    bytes: u64,
-    messages: usize,
+    /// Whether the peer has responded since its link came up or a request last timed out.
+    is_responsive: bool,
+    window_bytes: u64,
+    bytes_in_flight: u64,
+    messages_in_flight: usize,
     failures: u32,
     paused_until: Mono,
-    /// What it was sent in this contact, and when the last of it.
-    pass: (u64, Mono),
+    /// Bytes sent in the current contact, and the time of the last send.
+    contact_usage: (u64, Mono),
 }
 
 impl Default for Peer {
     fn default() -> Self {
         let (answers, window, pass) = (false, WINDOW_BYTES.0, (0, Mono(0)));
-        Self { answers, window, bytes: 0, messages: 0, failures: 0, paused_until: Mono(0), pass }
+        Self {
+            is_responsive: answers,
+            window_bytes: window,
+            bytes_in_flight: 0,
+            messages_in_flight: 0,
+            failures: 0,
+            paused_until: Mono(0),
+            contact_usage: pass,
+        }
     }
 }
 
 impl Peer {
-    /// Whether the last contact with it is not over, or was a moment ago.
-    pub fn is_recent(&self, now: Mono) -> bool {
-        self.pass.1 + BETWEEN_CONTACTS > now
+    /// Returns whether the last contact with the peer is ongoing or ended recently.
+    pub fn has_recent_contact(&self, now: Mono) -> bool {
+        self.contact_usage.1 + CONTACT_IDLE_TIMEOUT > now
     }
 
-    /// Whether another message of this size may follow what is on the way.
-    fn has_room(&self, bytes: u64) -> bool {
-        let is_first = self.messages == 0;
-        is_first || (self.answers && self.messages < WINDOW_MESSAGES && self.bytes + bytes <= self.window)
+    /// Returns whether the send window allows another message of this size.
+    fn can_send(&self, bytes: u64) -> bool {
+        let is_first = self.messages_in_flight == 0;
+        is_first
+            || (self.is_responsive
+                && self.messages_in_flight < WINDOW_MESSAGES
+                && self.bytes_in_flight + bytes <= self.window_bytes)
     }
 }
 
 impl Messages {
-    /// Hands messages over to the next nodes on their way.
-    pub(super) fn send_on(&mut self, ctx: &mut Context, view: &View<'_>) {
+    /// Forwards ready messages to their next hops.
+    pub(super) fn forward_ready(&mut self, ctx: &mut Context, view: &View<'_>) {
         let mut by_peer: BTreeMap<NodeId, Vec<Target>> = BTreeMap::new();
-        for (target, nodes) in self.ways.through() {
-            let takes = |node: &&NodeId| {
+        for (target, nodes) in self.routing.forwarded_targets() {
+            let is_available = |node: &&NodeId| {
                 let is_paused = self.peers.get(node).is_some_and(|peer| peer.paused_until > ctx.now.mono);
-                !is_paused && view.others.is_linked(**node)
+                !is_paused && view.queries.is_linked(**node)
             };
-            if let Some(node) = nodes.iter().find(takes).filter(|_| self.waiting.ready().contains_key(target))
+            if let Some(node) =
+                nodes.iter().find(is_available).filter(|_| self.queue.ready().contains_key(target))
             {
                 by_peer.entry(*node).or_default().push(target.clone());
             }
         }
         for (to, targets) in by_peer {
             let mut offers = Vec::new();
-            while let Some(place) = self.next_for(ctx, view, to, &targets) {
-                offers.extend(self.hand_over(ctx, view, to, &targets, place));
-                if offers.len() == OFFERED_AT_ONCE {
+            while let Some(position) = self.next_sendable(ctx, view, to, &targets) {
+                offers.extend(self.transfer_or_offer(ctx, view, to, &targets, position));
+                if offers.len() == OFFER_BATCH_MAX {
                     ctx.send(to, CustodyMessage::Offer(std::mem::take(&mut offers)));
                 }
             }
@@ -113,50 +128,58 @@ impl Messages {
         }
     }
 
-    /// The most urgent message for these targets, if the peer may be sent it now.
-    fn next_for(&mut self, ctx: &Context, view: &View<'_>, to: NodeId, targets: &[Target]) -> Option<Place> {
-        let first = |target| self.waiting.ready().get(target)?.first().copied();
-        let place = targets.iter().filter_map(first).min()?;
-        let bytes = self.waiting.get(place.1)?.message.len();
+    /// Returns the most urgent message for `targets`, if flow control and the contact budget allow sending it
+    /// to the peer now.
+    fn next_sendable(
+        &mut self,
+        ctx: &Context,
+        view: &View<'_>,
+        to: NodeId,
+        targets: &[Target],
+    ) -> Option<QueuePosition> {
+        let first = |target| self.queue.ready().get(target)?.first().copied();
+        let position = targets.iter().filter_map(first).min()?;
+        let bytes = self.queue.get(position.1)?.message.len();
         let peer = self.peers.entry(to).or_default();
-        if !peer.has_room(bytes) {
+        if !peer.can_send(bytes) {
             return None;
         }
-        if view.is_scheduled || view.others.is_scheduled(to) {
-            if !peer.is_recent(ctx.now.mono) {
-                peer.pass.0 = 0;
+        if view.is_scheduled || view.queries.is_scheduled(to) {
+            if !peer.has_recent_contact(ctx.now.mono) {
+                peer.contact_usage.0 = 0;
             }
-            let spent = peer.pass.0;
+            let spent = peer.contact_usage.0;
             if spent > 0 && spent + bytes > self.options.pass_bytes_max {
                 return None;
             }
         }
-        Some(place)
+        Some(position)
     }
 
-    /// Hands one message over, for all of these targets that still need it; or gives the question whether the peer
-    /// lacks it.
-    fn hand_over(
+    /// Transfers one message for those of `targets` that still need it. If the peer must be asked first
+    /// whether it needs the message, returns an offer to send instead.
+    fn transfer_or_offer(
         &mut self,
         ctx: &mut Context,
         view: &View<'_>,
         to: NodeId,
         targets: &[Target],
-        (urgency, number): Place,
+        (urgency, number): QueuePosition,
     ) -> Option<Offered> {
-        let waits = |target: &&Target| {
-            self.waiting.ready().get(*target).is_some_and(|places| places.contains(&(urgency, number)))
+        let is_ready = |target: &&Target| {
+            self.queue.ready().get(*target).is_some_and(|places| places.contains(&(urgency, number)))
         };
-        let targets: Vec<Target> = targets.iter().filter(waits).take(SUBSCRIBERS_MAX).cloned().collect();
-        let (held, peer) = (self.waiting.get(number)?, self.peers.entry(to).or_default());
-        let is_in_doubt = |target| held.legs.get(target).is_some_and(|leg| leg.doubt == Some(to));
-        let offers = !peer.answers || targets.iter().any(is_in_doubt);
-        let (message, left_ms) = (&held.message, held.left(ctx.now.mono).as_millis() as u64);
-        let hops = targets.iter().filter_map(|target| held.legs.get(target)).map(|leg| leg.hops).max();
-        let (ticket, hops) = (ctx.rng.random(), seen::next(hops.unwrap_or(0)));
-        let share = Target::share(&targets, &held.all_but);
-        let bytes = if offers { 0 } else { message.len() };
-        let offered = offers.then(|| Offered {
+        let targets: Vec<Target> = targets.iter().filter(is_ready).take(SUBSCRIBERS_MAX).cloned().collect();
+        let (queued, peer) = (self.queue.get(number)?, self.peers.entry(to).or_default());
+        let is_unconfirmed =
+            |target| queued.targets.get(target).is_some_and(|leg| leg.unconfirmed_peer == Some(to));
+        let is_offer = !peer.is_responsive || targets.iter().any(is_unconfirmed);
+        let (message, left_ms) = (&queued.message, queued.remaining_ttl(ctx.now.mono).as_millis() as u64);
+        let hops = targets.iter().filter_map(|target| queued.targets.get(target)).map(|leg| leg.hops).max();
+        let (ticket, hops) = (ctx.rng.random(), seen::increment_hops(hops.unwrap_or(0)));
+        let share = Target::encode_share(&targets, &queued.excluded);
+        let bytes = if is_offer { 0 } else { message.len() };
+        let offered = is_offer.then(|| Offered {
             ticket,
             message: message.id,
             share: share.clone(),
@@ -164,125 +187,145 @@ impl Messages {
             hops,
             left_ms,
         });
-        if !offers {
+        if !is_offer {
             let bundle = message.bytes().to_vec().into();
             ctx.send(to, CustodyMessage::Transfer(Transfer { ticket, bundle, share, left_ms, hops }));
         }
-        peer.bytes += bytes;
-        peer.messages += 1;
-        peer.pass = (peer.pass.0 + bytes, ctx.now.mono);
-        let on_the_way = Duration::from_secs(peer.bytes / SLOWEST_BYTES_S) + view.others.round_trip(to) * 4;
-        let until = ctx.now.mono + ANSWERED_WITHIN + on_the_way;
-        self.timers.insert((until, Timer::Unanswered(ticket)));
-        targets.iter().for_each(|target| self.waiting.set_stage(number, target, Stage::Sent(ticket)));
-        if plant::on(Plant::CustodyEndsEarly) && !offers {
-            targets.iter().for_each(|target| self.waiting.conclude(ctx, number, target));
+        peer.bytes_in_flight += bytes;
+        peer.messages_in_flight += 1;
+        peer.contact_usage = (peer.contact_usage.0 + bytes, ctx.now.mono);
+        let transit_time = Duration::from_secs(peer.bytes_in_flight / SLOWEST_LINK_BYTES_PER_SEC)
+            + view.queries.round_trip(to) * 4;
+        let until = ctx.now.mono + RESPONSE_TIMEOUT + transit_time;
+        self.timers.insert((until, Timer::TransferTimeout(ticket)));
+        targets.iter().for_each(|target| self.queue.set_stage(number, target, Stage::Sent(ticket)));
+        if plant::on(Plant::CustodyEndsEarly) && !is_offer {
+            targets.iter().for_each(|target| self.queue.remove_target(ctx, number, target));
         }
-        self.sent.insert(ticket, Sent { to, number, targets, bytes, until });
+        self.pending_transfers
+            .insert(ticket, PendingTransfer { to, number, targets, bytes, deadline: until });
         offered
     }
 
-    /// What a peer says to transfers and offers. What it was not asked it cannot answer.
-    pub(super) fn on_answers(&mut self, ctx: &mut Context, from: NodeId, answers: &[Answer]) {
-        for Answer { ticket, reply } in answers.iter().take(OFFERS_MAX) {
-            if self.sent.get(ticket).is_some_and(|sent| sent.to == from)
-                && let Some(sent) = self.sent.remove(ticket)
+    /// Handles a peer's responses to transfers and offers. Responses that match no request to that peer are
+    /// ignored.
+    pub(super) fn on_responses(&mut self, ctx: &mut Context, from: NodeId, responses: &[Answer]) {
+        for Answer { ticket, reply } in responses.iter().take(OFFERS_MAX) {
+            if self.pending_transfers.get(ticket).is_some_and(|sent| sent.to == from)
+                && let Some(sent) = self.pending_transfers.remove(ticket)
             {
-                self.timers.remove(&(sent.until, Timer::Unanswered(*ticket)));
-                self.on_answer(ctx, from, *ticket, &sent, *reply);
+                self.timers.remove(&(sent.deadline, Timer::TransferTimeout(*ticket)));
+                self.on_response(ctx, from, *ticket, &sent, *reply);
             }
         }
     }
 
-    fn on_answer(&mut self, ctx: &mut Context, from: NodeId, ticket: u64, sent: &Sent, reply: Reply) {
+    fn on_response(
+        &mut self,
+        ctx: &mut Context,
+        from: NodeId,
+        ticket: u64,
+        sent: &PendingTransfer,
+        reply: Reply,
+    ) {
         let peer = self.peers.entry(from).or_default();
-        peer.bytes = peer.bytes.saturating_sub(sent.bytes);
-        peer.messages = peer.messages.saturating_sub(1);
-        peer.answers = true;
+        peer.bytes_in_flight = peer.bytes_in_flight.saturating_sub(sent.bytes);
+        peer.messages_in_flight = peer.messages_in_flight.saturating_sub(1);
+        peer.is_responsive = true;
         match reply {
             Reply::Taken => {
                 peer.failures = 0;
-                peer.window = (peer.window + sent.bytes).min(WINDOW_BYTES.1);
+                peer.window_bytes = (peer.window_bytes + sent.bytes).min(WINDOW_BYTES.1);
             }
-            Reply::Full => peer.paused_until = ctx.now.mono + FULL_PAUSE,
+            Reply::Full => peer.paused_until = ctx.now.mono + PEER_FULL_DELAY,
             Reply::Wanted | Reply::Refused => {}
         }
         for target in &sent.targets {
-            // It may have come back meanwhile, with more hops: then this answer is about an old copy.
-            let Some(leg) =
-                self.waiting.leg(sent.number, target).filter(|leg| leg.stage == Stage::Sent(ticket))
+            // The message may have looped back with more hops, in which case this response refers to an older
+            // copy.
+            let Some(leg) = self
+                .queue
+                .target_state_mut(sent.number, target)
+                .filter(|leg| leg.stage == Stage::Sent(ticket))
             else {
                 continue;
             };
             match reply {
                 Reply::Taken => {
                     let hops = leg.hops;
-                    if let Some(held) = self.waiting.get(sent.number) {
-                        self.seen.remember(held.message.id, target, hops, held.expires);
+                    if let Some(queued) = self.queue.get(sent.number) {
+                        self.seen.record(queued.message.id, target, hops, queued.expires);
                     }
-                    self.waiting.conclude(ctx, sent.number, target);
+                    self.queue.remove_target(ctx, sent.number, target);
                 }
-                Reply::Full => self.waiting.set_stage(sent.number, target, Stage::Ready),
+                Reply::Full => self.queue.set_stage(sent.number, target, Stage::Ready),
                 Reply::Wanted if sent.bytes == 0 => {
-                    leg.doubt = None;
-                    self.waiting.set_stage(sent.number, target, Stage::Ready);
+                    leg.unconfirmed_peer = None;
+                    self.queue.set_stage(sent.number, target, Stage::Ready);
                 }
                 Reply::Wanted | Reply::Refused => {
                     leg.refusals = leg.refusals.saturating_add(1);
-                    let after = RETRY.after(leg.refusals - 1);
-                    self.rest(ctx, sent.number, target, after);
+                    let after = RETRY.delay(leg.refusals - 1);
+                    self.schedule_attempt(ctx, sent.number, target, after);
                 }
             }
         }
     }
 
-    /// A peer did not answer in time.
-    pub(super) fn on_unanswered(&mut self, ctx: &mut Context, ticket: u64) {
-        let Some(sent) = self.sent.remove(&ticket) else { return };
+    /// Handles a transfer or offer that timed out.
+    pub(super) fn on_transfer_timeout(&mut self, ctx: &mut Context, ticket: u64) {
+        let Some(sent) = self.pending_transfers.remove(&ticket) else { return };
         let peer = self.peers.entry(sent.to).or_default();
-        peer.bytes = peer.bytes.saturating_sub(sent.bytes);
-        peer.messages = peer.messages.saturating_sub(1);
-        peer.window = (peer.window / 2).max(WINDOW_BYTES.0);
-        peer.answers = false;
-        // Of several that were on the way together, one counts.
+        peer.bytes_in_flight = peer.bytes_in_flight.saturating_sub(sent.bytes);
+        peer.messages_in_flight = peer.messages_in_flight.saturating_sub(1);
+        peer.window_bytes = (peer.window_bytes / 2).max(WINDOW_BYTES.0);
+        peer.is_responsive = false;
+        // Concurrent requests that time out together count as one failure.
         if peer.paused_until <= ctx.now.mono {
-            peer.paused_until = ctx.now.mono + PAUSE.after(peer.failures);
+            peer.paused_until = ctx.now.mono + UNRESPONSIVE_BACKOFF.delay(peer.failures);
             peer.failures = peer.failures.saturating_add(1);
         }
-        self.doubt(ctx, ticket, &sent);
+        self.mark_unconfirmed(ctx, ticket, &sent);
     }
 
-    /// Nobody knows whether a peer took something over.
-    fn doubt(&mut self, ctx: &Context, ticket: u64, sent: &Sent) {
+    /// Marks a transfer as having an unknown outcome, and schedules a retry.
+    fn mark_unconfirmed(&mut self, ctx: &Context, ticket: u64, sent: &PendingTransfer) {
         for target in &sent.targets {
-            let leg = self.waiting.leg(sent.number, target).filter(|leg| leg.stage == Stage::Sent(ticket));
+            let leg = self
+                .queue
+                .target_state_mut(sent.number, target)
+                .filter(|leg| leg.stage == Stage::Sent(ticket));
             if let Some(leg) = leg {
-                leg.doubt = Some(sent.to);
-                self.rest(ctx, sent.number, target, DOUBT_REST);
+                leg.unconfirmed_peer = Some(sent.to);
+                self.schedule_attempt(ctx, sent.number, target, UNCONFIRMED_RETRY_DELAY);
             }
         }
     }
 
-    /// A link is up: what waited for it may go on.
+    /// Resets the backoff of a newly linked peer and invalidates the routes.
     pub fn on_link_up(&mut self, peer: NodeId) {
         if let Some(peer) = self.peers.get_mut(&peer) {
             (peer.paused_until, peer.failures) = (Mono(0), 0);
         }
-        self.ways.look_soon();
+        self.routing.invalidate();
     }
 
-    /// A link is down, and what was on its way with it.
+    /// Marks all transfers in flight to a disconnected peer as unconfirmed, and invalidates the routes.
     pub fn on_link_down(&mut self, ctx: &Context, peer: NodeId) {
-        let lost: Vec<u64> =
-            self.sent.iter().filter(|(_, sent)| sent.to == peer).map(|(ticket, _)| *ticket).collect();
+        let lost: Vec<u64> = self
+            .pending_transfers
+            .iter()
+            .filter(|(_, sent)| sent.to == peer)
+            .map(|(ticket, _)| *ticket)
+            .collect();
         for ticket in lost {
-            if let Some(sent) = self.sent.remove(&ticket) {
-                self.doubt(ctx, ticket, &sent);
+            if let Some(sent) = self.pending_transfers.remove(&ticket) {
+                self.mark_unconfirmed(ctx, ticket, &sent);
             }
         }
         if let Some(peer) = self.peers.get_mut(&peer) {
-            *peer = Peer { pass: peer.pass, ..Peer::default() };
+            *peer = Peer { contact_usage: peer.contact_usage, ..Peer::default() };
         }
-        self.ways.look_soon();
+        self.routing.invalidate();
     }
 }

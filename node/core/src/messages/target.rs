@@ -1,59 +1,66 @@
-//! For whom a message is.
+//! The recipients of a message.
 
 use crate::messaging::custody::Share;
 use crate::messaging::{Address, Message};
 use orbweave_model::{NodeId, WorkloadName};
 use std::fmt;
 
-/// One of those that are to get a message. Each is looked after by itself, from node to node.
+/// One recipient of a message. Each target is routed independently.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Target {
-    /// One replica of this workload.
-    One(WorkloadName),
-    /// An instance of this workload that waits for an answer at this node.
+    /// Any one replica of this workload.
+    Workload(WorkloadName),
+    /// An instance of the workload that is waiting for a reply on the given node.
     Inbox(NodeId, WorkloadName),
-    /// All other workloads that subscribe, whichever these are.
-    Others,
+    /// All other subscribing workloads, which have not been determined yet.
+    OtherSubscribers,
 }
 
 impl Target {
-    /// What a share of a message means.
-    pub fn of(message: &Message, share: &Share) -> Vec<Self> {
-        let one = |workload: &WorkloadName| match message.to() {
-            Address::Topic(_) => Self::One(workload.clone()),
+    /// Returns the targets that `share` denotes for `message`.
+    pub fn from_share(message: &Message, share: &Share) -> Vec<Self> {
+        let one = |workload: &WorkloadName| match message.destination() {
+            Address::Topic(_) => Self::Workload(workload.clone()),
             Address::Inbox { node, .. } => Self::Inbox(*node, workload.clone()),
         };
-        share.subscribers.iter().map(one).chain(share.all_but.iter().map(|_| Self::Others)).collect()
+        share
+            .subscribers
+            .iter()
+            .map(one)
+            .chain(share.all_but.iter().map(|_| Self::OtherSubscribers))
+            .collect()
     }
 
-    /// The share of a message that these are.
-    pub fn share<'a>(targets: impl IntoIterator<Item = &'a Self>, all_but: &[WorkloadName]) -> Share {
+    /// Converts targets to their wire form.
+    pub fn encode_share<'a>(targets: impl IntoIterator<Item = &'a Self>, all_but: &[WorkloadName]) -> Share {
         let mut share = Share::default();
         for target in targets {
             match target {
-                Self::One(workload) | Self::Inbox(_, workload) => share.subscribers.push(workload.clone()),
-                Self::Others => share.all_but = Some(all_but.to_vec()),
+                Self::Workload(workload) | Self::Inbox(_, workload) => {
+                    share.subscribers.push(workload.clone())
+                }
+                Self::OtherSubscribers => share.all_but = Some(all_but.to_vec()),
             }
         }
         share
     }
 
-    /// The workload, if it is known.
+    /// Returns the target's workload, if it is known.
     pub fn workload(&self) -> Option<&WorkloadName> {
         match self {
-            Self::One(workload) | Self::Inbox(_, workload) => Some(workload),
-            Self::Others => None,
+            Self::Workload(workload) | Self::Inbox(_, workload) => Some(workload),
+            Self::OtherSubscribers => None,
         }
     }
 }
 
-/// Another text for each.
+/// Distinct targets are formatted as distinct strings.
 impl fmt::Display for Target {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::One(workload) => workload.fmt(f),
+            Self::Workload(workload) => workload.fmt(f),
             Self::Inbox(node, workload) => write!(f, "{node}/{workload}"),
-            Self::Others => f.write_str("*"),
+            Self::OtherSubscribers => f.write_str("*"),
         }
     }
 }

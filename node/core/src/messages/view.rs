@@ -1,58 +1,60 @@
-//! What messages ask of the rest of the node. They read it, and change nothing of it.
+//! The read-only view that messaging has of the rest of the node.
 
 use crate::messaging::{Topic, Topics};
 use orbweave_contact::Contact;
 use orbweave_model::{InstanceId, NodeId, Wall, WorkloadName};
 use std::time::Duration;
 
-/// The rest of the node at this moment.
+/// The current state of the rest of the node, as needed by messaging.
 pub(crate) struct View<'a> {
-    /// Whether this node itself is on scheduled links: then it knows only workloads that concern it.
+    /// Whether this node is on scheduled links, and therefore knows only the workloads that concern it.
     pub is_scheduled: bool,
-    /// Whether it has heard of all others by now.
+    /// Whether this node has had time to learn of all other members.
     pub is_settled: bool,
-    /// Whether what it holds is to go to others.
+    /// Whether this node is drained, so that its messages must move to other nodes.
     pub is_drained: bool,
-    pub others: &'a dyn Others,
+    pub queries: &'a dyn MessagingQueries,
 }
 
-/// What this node knows of a workload.
+/// The state of a workload as known to this node.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Known<'a> {
-    /// Nothing, or nothing yet.
-    Nothing,
-    /// It is deleted.
+pub(crate) enum WorkloadStatus<'a> {
+    /// This node has no record of the workload, at least not yet.
+    Unknown,
+    /// The workload was deleted.
     Deleted,
-    /// It is to run, with these topics.
-    Wanted(&'a Topics),
+    /// The workload is deployed, with these topics.
+    Deployed(&'a Topics),
 }
 
-/// What is to be computed, and is asked for where something waits.
-pub(crate) trait Others {
-    fn known(&self, workload: &WorkloadName) -> Known<'_>;
-    /// The workloads that subscribe to a topic.
+/// Queries that messaging makes of the rest of the node. They are computed on demand, only while messages are
+/// queued.
+pub(crate) trait MessagingQueries {
+    fn workload_status(&self, workload: &WorkloadName) -> WorkloadStatus<'_>;
+    /// Returns the workloads that subscribe to a topic.
     fn subscribers(&self, topic: &Topic) -> Vec<WorkloadName>;
-    /// Instances of a workload that run here, by their slots.
+    /// Returns the running local instances of a workload, with their slots.
     fn instances(&self, workload: &WorkloadName) -> Vec<(u32, InstanceId)>;
-    /// The longest that one call of a workload may take.
-    fn call_time(&self, workload: &WorkloadName) -> Duration;
-    /// The calls that one of its replicas takes at once.
+    /// Returns the maximum duration of one call to a workload.
+    fn call_timeout(&self, workload: &WorkloadName) -> Duration;
+    /// Returns the number of concurrent calls that one replica of a workload accepts.
     fn concurrency(&self, workload: &WorkloadName) -> u32;
-    /// The other nodes of this zone that run a workload, the nearest first.
+    /// Returns the other nodes in this zone that run a workload, nearest first.
     fn holders(&self, workload: &WorkloadName) -> Vec<NodeId>;
-    /// The nodes through which a workload is reached that runs in another zone, the nearest first.
+    /// Returns the gateways through which a workload in another zone is reached, nearest first.
     fn gateways(&self, workload: &WorkloadName) -> Vec<NodeId>;
-    /// Linked nodes on land that take new work, the nearest first: of this zone, or if it has none, of others.
+    /// Returns the linked ground nodes that accept new work, nearest first. Nodes in other zones are returned
+    /// only if this zone has none.
     fn neighbours(&self) -> Vec<NodeId>;
-    /// The hosts to which this node is attached, where it is on scheduled links.
+    /// Returns the hosts that this node is attached to, if it is on scheduled links.
     fn hosts(&self) -> Vec<NodeId>;
     fn is_linked(&self, node: NodeId) -> bool;
-    /// Whether another node is on scheduled links.
+    /// Returns whether another node is on scheduled links.
     fn is_scheduled(&self, node: NodeId) -> bool;
-    /// The round trip to a linked node.
+    /// Returns the round-trip time to a linked node.
     fn round_trip(&self, node: NodeId) -> Duration;
-    /// The next contacts of a node on scheduled links, with each of its hosts.
+    /// Returns the next contacts between a node on scheduled links and its hosts.
     fn contacts(&self, node: NodeId, from: Wall) -> Vec<Contact<NodeId>>;
-    /// A node's name for people.
+    /// Returns a node's display name.
     fn name(&self, node: NodeId) -> String;
 }

@@ -1,5 +1,5 @@
-//! The messages that wait here: for whom each is, how far that is, and how much room they take. All of it is on the
-//! disk as well, but for how far each is.
+//! The message queue: the targets of each message, the delivery progress per target, and quota accounting.
+//! Messages and their targets are persisted; the progress is not.
 
 use super::Target;
 use crate::context::Context;
@@ -12,91 +12,92 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// Messages that wait at one node.
+/// Maximum number of messages queued on one node.
 const MESSAGES_MAX: usize = 16_384;
-/// The part of all room that one workload may use for what it publishes, or one peer for what it hands over.
-const SHARES: u64 = 4;
+/// Each publishing workload and each peer may use at most the queue's capacity divided by this number.
+const SOURCE_QUOTA_DIVISOR: u64 = 4;
 
-/// What each further workload adds to the room that a message takes.
-pub(super) const LEG_BYTES: u64 = 512;
+/// Bytes charged to a message for each target after the first.
+pub(super) const BYTES_PER_TARGET: u64 = 512;
 
-/// In which order messages go: the most urgent first, and of equals the first that came.
-pub(super) type Place = (Reverse<Urgency>, u64);
+/// Sort key of a queued message: most urgent first, then in order of arrival.
+pub(super) type QueuePosition = (Reverse<Urgency>, u64);
 
-/// Who used the room.
+/// The origin of a message, whose quota it is charged to.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Source {
-    /// A workload that published here.
+    /// A local workload that published the message.
     Workload(WorkloadName),
-    /// A peer that handed over.
+    /// A peer that transferred the message.
     Peer(NodeId),
 }
 
-/// How far a message is on the way to one target.
+/// The delivery stage of a message for one target.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Stage {
-    /// It is not on the disk yet.
+    /// The message has not been persisted yet.
     Staged,
-    /// It may go on.
+    /// The message can be delivered or forwarded.
     Ready,
-    /// It is tried again later.
-    Rests,
-    /// A peer was asked to take it over, under this ticket.
+    /// The message is waiting for a retry.
+    BackingOff,
+    /// The message was transferred or offered to a peer under this ticket.
     Sent(u64),
-    /// An instance has it.
-    Given(DeliveryId),
+    /// A local instance is processing the message.
+    Delivering(DeliveryId),
 }
 
-/// The way of a message to one target.
+/// The delivery state of a message for one target.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Leg {
+pub(super) struct TargetState {
     pub stage: Stage,
-    /// How often it was handed over.
+    /// Number of custody transfers so far.
     pub hops: u32,
-    /// How often it was refused in a row.
+    /// Number of consecutive rejections.
     pub refusals: u32,
-    /// A peer that may have taken it over, and has not said so.
-    pub doubt: Option<NodeId>,
+    /// A peer that may have taken custody but has not confirmed it.
+    pub unconfirmed_peer: Option<NodeId>,
 }
 
-/// A message that waits.
+/// A message in this node's custody.
 #[derive(Debug)]
-pub(super) struct Held {
+pub(super) struct QueuedMessage {
     pub message: Message,
     pub source: Source,
-    /// What it takes, in memory and on disk.
-    room: u64,
-    pub legs: BTreeMap<Target, Leg>,
-    /// Who needs it not, of [`Target::Others`].
-    pub all_but: Vec<WorkloadName>,
-    /// Since when it waits here.
-    pub since: Mono,
-    /// When it is of no use any more.
+    /// Bytes charged against the quota, for memory and disk.
+    charged_bytes: u64,
+    pub targets: BTreeMap<Target, TargetState>,
+    /// Workloads excluded from [`Target::OtherSubscribers`].
+    pub excluded: Vec<WorkloadName>,
+    /// When the message was queued on this node.
+    pub queued_at: Mono,
+    /// When the message expires.
     pub expires: Mono,
-    /// The same by the wall clock, where a life before wrote it down and this one has not confirmed its time yet.
+    /// The wall-clock expiry of a message restored from disk. Cleared once it has been checked against a
+    /// trusted clock.
     pub expires_wall: Option<Wall>,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) struct Used {
+pub(super) struct QueueUsage {
     pub messages: usize,
     pub bytes: u64,
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Waiting {
-    held: BTreeMap<u64, Held>,
-    numbers: BTreeMap<MessageId, u64>,
-    /// When they end.
-    ends: BTreeSet<(Mono, u64)>,
-    /// What may go on, by target.
-    ready: BTreeMap<Target, BTreeSet<Place>>,
-    used: BTreeMap<Source, Used>,
-    all: Used,
-    count: u64,
+pub(super) struct MessageQueue {
+    messages: BTreeMap<u64, QueuedMessage>,
+    numbers_by_id: BTreeMap<MessageId, u64>,
+    /// Message numbers ordered by expiry.
+    expiries: BTreeSet<(Mono, u64)>,
+    /// The messages that can be delivered or forwarded, by target.
+    ready: BTreeMap<Target, BTreeSet<QueuePosition>>,
+    usage_by_source: BTreeMap<Source, QueueUsage>,
+    total_usage: QueueUsage,
+    last_number: u64,
 }
 
-impl Used {
+impl QueueUsage {
     fn add(&mut self, bytes: u64) {
         (self.messages, self.bytes) = (self.messages + 1, self.bytes + bytes);
     }
@@ -105,188 +106,208 @@ impl Used {
         (self.messages, self.bytes) = (self.messages.saturating_sub(1), self.bytes.saturating_sub(bytes));
     }
 
-    fn fits(&self, bytes: u64, share: u64, bytes_max: u64) -> bool {
-        self.messages < MESSAGES_MAX / share as usize && self.bytes.saturating_add(bytes) <= bytes_max / share
+    fn fits(&self, bytes: u64, divisor: u64, bytes_max: u64) -> bool {
+        self.messages < MESSAGES_MAX / divisor as usize
+            && self.bytes.saturating_add(bytes) <= bytes_max / divisor
     }
 }
 
-impl Waiting {
-    /// Whether there is room for so many bytes of this source; what was used up if not. Workloads find room
-    /// where peers do not: what is handed over waits elsewhere meanwhile.
-    pub fn room(&self, source: &Source, bytes: u64, bytes_max: u64) -> Result<(), (Quota, Used)> {
-        let own = self.used.get(source).copied().unwrap_or_default();
-        if !own.fits(bytes, SHARES, bytes_max) {
+impl MessageQueue {
+    /// Checks that `source` may queue `bytes` more, and otherwise returns the exceeded quota and its usage.
+    ///
+    /// Part of the capacity is reserved for local workloads, because a peer's message can wait at the peer.
+    pub fn check_capacity(
+        &self,
+        source: &Source,
+        bytes: u64,
+        bytes_max: u64,
+    ) -> Result<(), (Quota, QueueUsage)> {
+        let own = self.usage_by_source.get(source).copied().unwrap_or_default();
+        if !own.fits(bytes, SOURCE_QUOTA_DIVISOR, bytes_max) {
             return Err((Quota::Workload, own));
         }
-        let left = match source {
+        let required = match source {
             Source::Workload(_) => bytes,
-            Source::Peer(_) => bytes.saturating_add(bytes_max / SHARES),
+            Source::Peer(_) => bytes.saturating_add(bytes_max / SOURCE_QUOTA_DIVISOR),
         };
-        if self.all.fits(left, 1, bytes_max) { Ok(()) } else { Err((Quota::Node, self.all)) }
-    }
-
-    /// Takes a message that is for nobody yet; gives its number.
-    pub fn insert(&mut self, held: Held) -> u64 {
-        self.count += 1;
-        let bytes = held.message.len();
-        self.used.entry(held.source.clone()).or_default().add(bytes);
-        self.all.add(bytes);
-        self.numbers.insert(held.message.id, self.count);
-        self.ends.insert((held.expires, self.count));
-        self.held.insert(self.count, held);
-        self.count
-    }
-
-    pub fn number(&self, message: MessageId) -> Option<u64> {
-        self.numbers.get(&message).copied()
-    }
-
-    pub fn get(&self, number: u64) -> Option<&Held> {
-        self.held.get(&number)
-    }
-
-    pub fn get_mut(&mut self, number: u64) -> Option<&mut Held> {
-        self.held.get_mut(&number)
-    }
-
-    /// The message that ends first, and when.
-    pub fn first_end(&self) -> Option<(Mono, u64)> {
-        self.ends.first().copied()
-    }
-
-    /// A message ends at another time.
-    pub fn set_end(&mut self, number: u64, at: Mono) {
-        if let Some(held) = self.held.get_mut(&number) {
-            self.ends.remove(&(held.expires, number));
-            self.ends.insert((at, number));
-            held.expires = at;
+        if self.total_usage.fits(required, 1, bytes_max) {
+            Ok(())
+        } else {
+            Err((Quota::Node, self.total_usage))
         }
     }
 
-    /// All messages, the oldest first.
-    pub fn all(&self) -> impl Iterator<Item = (u64, &Held)> {
-        self.held.iter().map(|(number, held)| (*number, held))
+    /// Inserts a message without targets, and returns its number.
+    pub fn insert(&mut self, queued: QueuedMessage) -> u64 {
+        self.last_number += 1;
+        let bytes = queued.message.len();
+        self.usage_by_source.entry(queued.source.clone()).or_default().add(bytes);
+        self.total_usage.add(bytes);
+        self.numbers_by_id.insert(queued.message.id, self.last_number);
+        self.expiries.insert((queued.expires, self.last_number));
+        self.messages.insert(self.last_number, queued);
+        self.last_number
     }
 
-    /// What may go on, by target.
-    pub fn ready(&self) -> &BTreeMap<Target, BTreeSet<Place>> {
+    pub fn number_of(&self, message: MessageId) -> Option<u64> {
+        self.numbers_by_id.get(&message).copied()
+    }
+
+    pub fn get(&self, number: u64) -> Option<&QueuedMessage> {
+        self.messages.get(&number)
+    }
+
+    pub fn get_mut(&mut self, number: u64) -> Option<&mut QueuedMessage> {
+        self.messages.get_mut(&number)
+    }
+
+    /// Returns the earliest expiry and the number of its message.
+    pub fn next_expiry(&self) -> Option<(Mono, u64)> {
+        self.expiries.first().copied()
+    }
+
+    /// Changes the expiry of a message.
+    pub fn set_expiry(&mut self, number: u64, at: Mono) {
+        if let Some(queued) = self.messages.get_mut(&number) {
+            self.expiries.remove(&(queued.expires, number));
+            self.expiries.insert((at, number));
+            queued.expires = at;
+        }
+    }
+
+    /// Returns all messages with their numbers, oldest first.
+    pub fn iter(&self) -> impl Iterator<Item = (u64, &QueuedMessage)> {
+        self.messages.iter().map(|(number, queued)| (*number, queued))
+    }
+
+    /// Returns the messages that can be delivered or forwarded, by target.
+    pub fn ready(&self) -> &BTreeMap<Target, BTreeSet<QueuePosition>> {
         &self.ready
     }
 
-    pub fn leg(&mut self, number: u64, target: &Target) -> Option<&mut Leg> {
-        self.held.get_mut(&number)?.legs.get_mut(target)
+    pub fn target_state_mut(&mut self, number: u64, target: &Target) -> Option<&mut TargetState> {
+        self.messages.get_mut(&number)?.targets.get_mut(target)
     }
 
-    /// A message is for this target too, or came once more after so many hops. It waits for the disk, unless an
-    /// instance has it.
-    pub fn add(&mut self, number: u64, target: &Target, hops: u32) {
-        let Some(held) = self.held.get_mut(&number) else { return };
-        if !held.legs.is_empty() && !held.legs.contains_key(target) {
-            held.room += LEG_BYTES;
-            self.all.bytes += LEG_BYTES;
-            self.used.entry(held.source.clone()).or_default().bytes += LEG_BYTES;
+    /// Adds a target to a message, or raises the hop count of an existing target. The target then waits to be
+    /// persisted, unless an instance is processing the message.
+    pub fn add_target(&mut self, number: u64, target: &Target, hops: u32) {
+        let Some(queued) = self.messages.get_mut(&number) else { return };
+        if !queued.targets.is_empty() && !queued.targets.contains_key(target) {
+            queued.charged_bytes += BYTES_PER_TARGET;
+            self.total_usage.bytes += BYTES_PER_TARGET;
+            self.usage_by_source.entry(queued.source.clone()).or_default().bytes += BYTES_PER_TARGET;
         }
-        let new = Leg { stage: Stage::Staged, hops, refusals: 0, doubt: None };
-        let leg = held.legs.entry(target.clone()).or_insert(new);
-        leg.hops = hops.max(leg.hops);
-        if !matches!(leg.stage, Stage::Given(_)) {
+        let new = TargetState { stage: Stage::Staged, hops, refusals: 0, unconfirmed_peer: None };
+        let state = queued.targets.entry(target.clone()).or_insert(new);
+        state.hops = hops.max(state.hops);
+        if !matches!(state.stage, Stage::Delivering(_)) {
             self.set_stage(number, target, Stage::Staged);
         }
     }
 
-    /// A message is at another stage on the way to a target.
+    /// Sets the delivery stage of a message for one target.
     pub fn set_stage(&mut self, number: u64, target: &Target, stage: Stage) {
-        let Some(held) = self.held.get_mut(&number) else { return };
-        let place = (Reverse(held.message.urgency), number);
-        let Some(leg) = held.legs.get_mut(target) else { return };
-        leg.stage = stage;
+        let Some(queued) = self.messages.get_mut(&number) else { return };
+        let position = (Reverse(queued.message.urgency), number);
+        let Some(state) = queued.targets.get_mut(target) else { return };
+        state.stage = stage;
         if stage == Stage::Ready {
-            self.ready.entry(target.clone()).or_default().insert(place);
+            self.ready.entry(target.clone()).or_default().insert(position);
         } else {
-            self.unready(target, place);
+            self.remove_from_ready(target, position);
         }
     }
 
-    fn unready(&mut self, target: &Target, place: Place) {
-        if let Some(places) = self.ready.get_mut(target) {
-            places.remove(&place);
-            if places.is_empty() {
+    fn remove_from_ready(&mut self, target: &Target, position: QueuePosition) {
+        if let Some(positions) = self.ready.get_mut(target) {
+            positions.remove(&position);
+            if positions.is_empty() {
                 self.ready.remove(target);
             }
         }
     }
 
-    /// A message needs not go to this target any more. With the last it is forgotten.
-    pub fn conclude(&mut self, ctx: &mut Context, number: u64, target: &Target) {
-        let Some(held) = self.held.get_mut(&number) else { return };
-        let place = (Reverse(held.message.urgency), number);
-        held.legs.remove(target);
-        let is_last = held.legs.is_empty();
-        self.unready(target, place);
+    /// Removes a target from a message, and removes the message if it was the last target.
+    pub fn remove_target(&mut self, ctx: &mut Context, number: u64, target: &Target) {
+        let Some(queued) = self.messages.get_mut(&number) else { return };
+        let position = (Reverse(queued.message.urgency), number);
+        queued.targets.remove(target);
+        let is_last = queued.targets.is_empty();
+        self.remove_from_ready(target, position);
         if is_last {
             self.remove(ctx, number);
         } else {
-            self.write_custody(ctx, number);
+            self.persist_custody(ctx, number);
         }
     }
 
-    /// Forgets a message, for all targets.
-    pub fn remove(&mut self, ctx: &mut Context, number: u64) -> Option<Held> {
-        let held = self.held.remove(&number)?;
-        let (place, bytes) = ((Reverse(held.message.urgency), number), held.room);
-        held.legs.keys().for_each(|target| self.unready(target, place));
-        self.numbers.remove(&held.message.id);
-        self.ends.remove(&(held.expires, number));
-        self.all.remove(bytes);
-        if let Some(used) = self.used.get_mut(&held.source) {
+    /// Removes a message with all its targets from memory and disk.
+    pub fn remove(&mut self, ctx: &mut Context, number: u64) -> Option<QueuedMessage> {
+        let queued = self.messages.remove(&number)?;
+        let (position, bytes) = ((Reverse(queued.message.urgency), number), queued.charged_bytes);
+        queued.targets.keys().for_each(|target| self.remove_from_ready(target, position));
+        self.numbers_by_id.remove(&queued.message.id);
+        self.expiries.remove(&(queued.expires, number));
+        self.total_usage.remove(bytes);
+        if let Some(used) = self.usage_by_source.get_mut(&queued.source) {
             used.remove(bytes);
             if used.messages == 0 {
-                self.used.remove(&held.source);
+                self.usage_by_source.remove(&queued.source);
             }
         }
-        ctx.write(Write::DropEntry { key: bundle_key(held.message.id) });
-        ctx.write(Write::DropEntry { key: custody_key(held.message.id) });
-        Some(held)
+        ctx.write(Write::DropEntry { key: bundle_key(queued.message.id) });
+        ctx.write(Write::DropEntry { key: custody_key(queued.message.id) });
+        Some(queued)
     }
 
-    /// Writes a new message down.
-    pub fn write(&mut self, ctx: &mut Context, number: u64) {
-        let Some(held) = self.held.get(&number) else { return };
-        let entry = CustodyEntry::Bundle(held.message.bytes().to_vec().into());
+    /// Persists a new message and its custody entry.
+    pub fn persist(&mut self, ctx: &mut Context, number: u64) {
+        let Some(queued) = self.messages.get(&number) else { return };
+        let entry = CustodyEntry::Bundle(queued.message.bytes().to_vec().into());
         let value = wire::encode(&Entry::Message(entry));
-        ctx.write(Write::PutEntry { key: bundle_key(held.message.id), value });
-        self.write_custody(ctx, number);
+        ctx.write(Write::PutEntry { key: bundle_key(queued.message.id), value });
+        self.persist_custody(ctx, number);
     }
 
-    /// Writes down for whom a message waits.
-    pub fn write_custody(&self, ctx: &mut Context, number: u64) {
-        let Some(held) = self.held.get(&number) else { return };
-        let left = held.left(ctx.now.mono);
+    /// Persists the custody entry of a message, which lists its remaining targets.
+    pub fn persist_custody(&self, ctx: &mut Context, number: u64) {
+        let Some(queued) = self.messages.get(&number) else { return };
+        let ttl = queued.remaining_ttl(ctx.now.mono);
         let custody = Custody {
-            message: held.message.id,
-            share: Target::share(held.legs.keys(), &held.all_but),
-            expires: held.expires_wall.unwrap_or_else(|| ctx.wall() + left),
-            left_ms: left.as_millis() as u64,
-            hops: held.legs.values().map(|leg| leg.hops).max().unwrap_or(0),
-            from: match held.source {
+            message: queued.message.id,
+            share: Target::encode_share(queued.targets.keys(), &queued.excluded),
+            expires: queued.expires_wall.unwrap_or_else(|| ctx.wall() + ttl),
+            left_ms: ttl.as_millis() as u64,
+            hops: queued.targets.values().map(|state| state.hops).max().unwrap_or(0),
+            from: match queued.source {
                 Source::Peer(node) => Some(node),
                 Source::Workload(_) => None,
             },
         };
         let value = wire::encode(&Entry::Message(CustodyEntry::Custody(custody)));
-        ctx.write(Write::PutEntry { key: custody_key(held.message.id), value });
+        ctx.write(Write::PutEntry { key: custody_key(queued.message.id), value });
     }
 }
 
-impl Held {
-    /// A message that begins to wait, and is of use for so long.
-    pub fn new(now: Mono, message: Message, source: Source, left: Duration) -> Self {
+impl QueuedMessage {
+    /// Creates a queued message that expires after `ttl`.
+    pub fn new(now: Mono, message: Message, source: Source, ttl: Duration) -> Self {
         let (room, legs, all_but, expires_wall) = (message.len(), BTreeMap::new(), Vec::new(), None);
-        Self { message, source, room, legs, all_but, since: now, expires: now + left, expires_wall }
+        Self {
+            message,
+            source,
+            charged_bytes: room,
+            targets: legs,
+            excluded: all_but,
+            queued_at: now,
+            expires: now + ttl,
+            expires_wall,
+        }
     }
 
-    /// For how long it is still of use.
-    pub fn left(&self, now: Mono) -> Duration {
+    /// Returns the remaining lifetime.
+    pub fn remaining_ttl(&self, now: Mono) -> Duration {
         self.expires.since(now)
     }
 }

@@ -1,12 +1,12 @@
-//! Where a message goes: to all that subscribe to a topic, or to one that waits for an answer.
+//! Message addresses: a topic, for all its subscribers, or an inbox, for one instance that awaits a reply.
 
 use super::PublishError;
-use super::topic::{ADDRESS, Topic};
+use super::topic::{INBOX_SCHEME, Topic};
 use orbweave_model::{NodeId, WorkloadName};
 use std::fmt;
 
-/// Where answers reach an instance that waits for them: at this node, for this workload, under a number
-/// that nothing else has that waits there.
+/// Returns the address at which an instance of `workload` on `node` receives replies. `number` must be unique
+/// among the inboxes in use there.
 pub fn inbox(node: NodeId, workload: &WorkloadName, number: u64) -> String {
     Address::Inbox { node, workload: workload.clone(), number }.to_string()
 }
@@ -18,15 +18,15 @@ pub(crate) enum Address {
 }
 
 impl Address {
-    /// What a guest wrote.
+    /// Parses an address supplied by a guest.
     pub fn parse(text: &str) -> Result<Self, PublishError> {
-        match text.strip_prefix(ADDRESS).and_then(Self::parse_inbox) {
+        match text.strip_prefix(INBOX_SCHEME).and_then(Self::parse_inbox) {
             Some(inbox) => Ok(inbox),
             None => Ok(Self::Topic(text.parse()?)),
         }
     }
 
-    /// `//node/workload/number`.
+    /// Parses an inbox address of the form `//node/workload/number`.
     pub fn parse_inbox(text: &str) -> Option<Self> {
         let mut parts = text.strip_prefix("//")?.split('/');
         let (node, workload) = (parts.next()?.parse().ok()?, parts.next()?.parse().ok()?);
@@ -35,12 +35,12 @@ impl Address {
     }
 }
 
-/// As guests see it.
+/// Formats the address as guests see it.
 impl fmt::Display for Address {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Topic(topic) => topic.fmt(f),
-            Self::Inbox { node, workload, number } => write!(f, "{ADDRESS}//{node}/{workload}/{number}"),
+            Self::Inbox { node, workload, number } => write!(f, "{INBOX_SCHEME}//{node}/{workload}/{number}"),
         }
     }
 }
@@ -50,7 +50,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_inbox_is_read_as_it_is_written_and_nothing_else_is_one() {
+    fn an_inbox_address_round_trips_and_malformed_ones_are_rejected() {
         let (node, workload) = (NodeId([7; 32]), "shop".parse::<WorkloadName>().unwrap());
         let text = inbox(node, &workload, 3);
         assert_eq!(Address::parse(&text), Ok(Address::Inbox { node, workload, number: 3 }));

@@ -1,8 +1,8 @@
-//! The envelope: a bundle of version 7 (RFC 9171), so that other networks for the dark can carry it.
+//! The message envelope: a version 7 bundle (RFC 9171), so that other delay-tolerant networks can carry it.
 //!
-//! Its source is `dtn://NODE/WORKLOAD`; it is for a group, `dtn://MESH/~TOPIC`, or for one
-//! [inbox](super::inbox). The payload is a map of [`Content`]. Other blocks are dropped: its recipients, age
-//! and hop count travel [beside it](super::custody), and the bytes stay what was published.
+//! The source is `dtn://NODE/WORKLOAD`. The destination is a group, `dtn://MESH/~TOPIC`, or an
+//! [inbox](super::inbox). The payload is a [`Content`] map. Other blocks are dropped: recipients, age and hop
+//! count are [sent separately](super::custody), so the bytes stay as they were published.
 
 use super::{Address, BODY_BYTES_MAX, LIFETIME_MAX, MessageId, Publication, TOPIC_BYTES_MAX, Urgency};
 use hardy_bpv7::bpsec::key::KeySet;
@@ -20,23 +20,23 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A body with its envelope.
+/// Maximum size of a bundle: the body plus its envelope.
 pub(crate) const BUNDLE_BYTES_MAX: usize = BODY_BYTES_MAX + 4 * 1024;
-/// Bundles count their milliseconds from the beginning of the year 2000.
-const EPOCH: Wall = Wall(946_684_800_000);
-/// The payload is the block of this number and of this type.
-const PAYLOAD: u64 = 1;
+/// The epoch of bundle timestamps, which count milliseconds from the start of the year 2000.
+const DTN_EPOCH: Wall = Wall(946_684_800_000);
+/// Both the block number and the block type of the payload block.
+const PAYLOAD_BLOCK: u64 = 1;
 /// The block types previous node, bundle age and hop count (RFC 9171), and integrity and confidentiality (RFC 9172).
 const FORWARDING_BLOCKS: [u64; 3] = [6, 7, 10];
 const SECURITY_BLOCKS: [u64; 2] = [11, 12];
 /// The flag "delete the bundle if this block cannot be processed".
 const MUST_BE_PROCESSED: u64 = 0x04;
-/// How the name of a group begins.
-const GROUP: char = '~';
-/// What is read, in errors.
-const WHAT: &str = "a message";
+/// Prefix of the service name of a group endpoint.
+const GROUP_PREFIX: char = '~';
+/// The description of a bundle in decoding errors.
+const ERROR_SUBJECT: &str = "a message";
 
-/// What a bundle's payload says.
+/// The decoded payload of a bundle.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
 struct Content<'b> {
@@ -53,25 +53,25 @@ struct Content<'b> {
 pub struct Message {
     bytes: Arc<[u8]>,
     payload: Range<usize>,
-    /// Which it is.
+    /// The message ID.
     pub id: MessageId,
-    /// Where it was published,
+    /// The node on which the message was published.
     pub node: NodeId,
-    /// by which workload,
+    /// The workload that published the message.
     pub workload: WorkloadName,
-    /// and when by that node's clock.
+    /// When the message was published, by the publishing node's clock.
     pub published: Wall,
-    /// For how long it is of use from then on.
+    /// Time from publication until the message expires.
     pub lifetime: Duration,
-    /// Whether it goes before others.
+    /// The priority of the message.
     pub urgency: Urgency,
-    to: Address,
+    destination: Address,
 }
 
 impl Message {
-    /// What is published here now. The number must be another one for each that this node publishes in one
-    /// millisecond.
-    pub(crate) fn publish(
+    /// Builds the message for a local publication. `number` must be unique among the messages that this node
+    /// publishes in the same millisecond.
+    pub(crate) fn from_publication(
         (mesh, node): (MeshId, NodeId),
         publication: &Publication,
         to: Address,
@@ -84,11 +84,11 @@ impl Message {
             body: &publication.body,
         };
         let destination = match &to {
-            Address::Topic(topic) => endpoint(&mesh, format!("{GROUP}{topic}")),
+            Address::Topic(topic) => endpoint(&mesh, format!("{GROUP_PREFIX}{topic}")),
             Address::Inbox { node, workload, number } => endpoint(node, format!("{workload}/{number}")),
         };
-        // None is a clock that shows nothing of use.
-        let time = at.0.checked_sub(EPOCH.0).filter(|ms| *ms > 0).map(DtnTime::new);
+        // `None` means that the clock has no usable time.
+        let time = at.0.checked_sub(DTN_EPOCH.0).filter(|ms| *ms > 0).map(DtnTime::new);
         let built = Builder::new(endpoint(&node, workload.to_string()), destination)
             .with_flags(Flags { do_not_fragment: true, ..Flags::default() })
             .with_report_to(Eid::Null)
@@ -98,101 +98,102 @@ impl Message {
         Self::read(&built.map_err(malformed)?.1)
     }
 
-    /// Reads what a peer sent or a disk gave back.
+    /// Decodes and validates a bundle from a peer or from disk.
     pub fn read(bytes: &[u8]) -> Result<Self, WireError> {
         if bytes.len() > BUNDLE_BYTES_MAX {
-            return Err(WireError::TooLong { what: WHAT, len: bytes.len(), max: BUNDLE_BYTES_MAX });
+            return Err(WireError::TooLong { what: ERROR_SUBJECT, len: bytes.len(), max: BUNDLE_BYTES_MAX });
         }
         let bytes = &*without_extensions(bytes).map_err(malformed)?;
         let bundle = ParsedBundle::parse_with_keys(bytes, &KeySet::EMPTY).map_err(malformed)?.bundle;
-        let payload = bundle.blocks.get(&PAYLOAD).map_or(0..0, |block| block.payload_range());
-        let content = content(bytes.get(payload.clone()).unwrap_or_default())?;
-        let lengths = content.body.len() <= BODY_BYTES_MAX
+        let payload = bundle.blocks.get(&PAYLOAD_BLOCK).map_or(0..0, |block| block.payload_range());
+        let content = decode_content(bytes.get(payload.clone()).unwrap_or_default())?;
+        let has_valid_lengths = content.body.len() <= BODY_BYTES_MAX
             && content.reply_to.is_none_or(|topic| topic.len() <= TOPIC_BYTES_MAX);
-        if !lengths || bundle.lifetime > LIFETIME_MAX {
-            return Err(malformed("a body, an answer's topic or a lifetime that is too long"));
+        if !has_valid_lengths || bundle.lifetime > LIFETIME_MAX {
+            return Err(malformed("the body, reply address or lifetime exceeds its limit"));
         }
         let (node, workload) =
-            names(&bundle.id.source).ok_or_else(|| malformed("its source is no workload"))?;
+            split_endpoint(&bundle.id.source).ok_or_else(|| malformed("its source is not a workload"))?;
         let (node, workload) = (node.parse().map_err(malformed)?, workload.parse().map_err(malformed)?);
-        let (of, name) = names(&bundle.destination).ok_or_else(|| malformed("it is for nobody"))?;
-        let to = match name.strip_prefix(GROUP) {
+        let (authority, name) = split_endpoint(&bundle.destination)
+            .ok_or_else(|| malformed("its destination is not a dtn endpoint"))?;
+        let to = match name.strip_prefix(GROUP_PREFIX) {
             Some(topic) => Address::Topic(topic.parse().map_err(malformed)?),
-            None => Address::parse_inbox(&format!("//{of}/{name}"))
-                .ok_or_else(|| malformed("it is for no inbox"))?,
+            None => Address::parse_inbox(&format!("//{authority}/{name}"))
+                .ok_or_else(|| malformed("its destination is not a valid inbox"))?,
         };
         let created = bundle.id.timestamp.creation_time().map_or(0, DtnTime::millisecs);
         Ok(Self {
             id: MessageId(Hash::of(bytes)),
             node,
             workload,
-            published: EPOCH + Duration::from_millis(created),
+            published: DTN_EPOCH + Duration::from_millis(created),
             lifetime: bundle.lifetime,
             urgency: content.urgency.into(),
-            to,
+            destination: to,
             payload,
             bytes: bytes.into(),
         })
     }
 
-    /// All of it, as it travels.
+    /// Returns the encoded bundle.
     pub fn bytes(&self) -> &[u8] {
         &self.bytes
     }
 
-    /// How much room it takes where it waits.
+    /// Returns the size of the encoded bundle in bytes.
     pub(crate) fn len(&self) -> u64 {
         self.bytes.len() as u64
     }
 
-    /// Where it goes.
-    pub(crate) fn to(&self) -> &Address {
-        &self.to
+    /// Returns the destination address.
+    pub(crate) fn destination(&self) -> &Address {
+        &self.destination
     }
 
-    /// What was published.
+    /// Returns the published body.
     pub fn body(&self) -> &[u8] {
         self.content().map_or(&[], |content| content.body)
     }
 
-    /// Where an answer goes.
+    /// Returns the address for a reply, if any.
     pub fn reply_to(&self) -> Option<&str> {
         self.content()?.reply_to
     }
 
     fn content(&self) -> Option<Content<'_>> {
-        content(self.bytes.get(self.payload.clone())?).ok()
+        decode_content(self.bytes.get(self.payload.clone())?).ok()
     }
 }
 
-fn content(payload: &[u8]) -> Result<Content<'_>, WireError> {
-    wire::decode_open(WHAT, payload, BUNDLE_BYTES_MAX)
+fn decode_content(payload: &[u8]) -> Result<Content<'_>, WireError> {
+    wire::decode_open(ERROR_SUBJECT, payload, BUNDLE_BYTES_MAX)
 }
 
 fn malformed(why: impl ToString) -> WireError {
-    WireError::Malformed { what: WHAT, why: why.to_string() }
+    WireError::Malformed { what: ERROR_SUBJECT, why: why.to_string() }
 }
 
-fn endpoint(of: &impl ToString, name: String) -> Eid {
-    let node_name = DtnNodeId { node_name: of.to_string().into() };
+fn endpoint(node: &impl ToString, name: String) -> Eid {
+    let node_name = DtnNodeId { node_name: node.to_string().into() };
     Eid::Dtn { node_name, service_name: name.into() }
 }
 
-/// The two parts of an endpoint.
-fn names(endpoint: &Eid) -> Option<(&str, &str)> {
+/// Returns the node name and service name of a `dtn` endpoint.
+fn split_endpoint(endpoint: &Eid) -> Option<(&str, &str)> {
     match endpoint {
         Eid::Dtn { node_name, service_name } => Some((&node_name.node_name, service_name)),
         _ => None,
     }
 }
 
-/// The bundle as it was published: without the extension blocks that forwarders add, such as previous node, age and
-/// hop count. Security blocks are refused before the library can act on them.
+/// Returns the bundle as it was published, without the extension blocks that forwarders add, such as previous
+/// node, age and hop count. Security blocks are rejected before the library can act on them.
 fn without_extensions(bytes: &[u8]) -> Result<Cow<'_, [u8]>, minicbor::decode::Error> {
     let refused = minicbor::decode::Error::message;
     let mut decoder = Decoder::new(bytes);
     if decoder.array()?.is_some() {
-        return Err(refused("a bundle is an array of indefinite length"));
+        return Err(refused("a bundle must be an array of indefinite length"));
     }
     decoder.skip()?;
     let primary = decoder.position();
@@ -200,11 +201,11 @@ fn without_extensions(bytes: &[u8]) -> Result<Cow<'_, [u8]>, minicbor::decode::E
         let (start, mut block) = (decoder.position(), decoder.probe());
         let (_, kind, _, flags) = (block.array()?, block.u64()?, block.u64()?, block.u64()?);
         decoder.skip()?;
-        if kind == PAYLOAD {
+        if kind == PAYLOAD_BLOCK {
             return match decoder.datatype()? {
                 Type::Break if start == primary => Ok(Cow::Borrowed(bytes)),
                 Type::Break => Ok(Cow::Owned([&bytes[..primary], &bytes[start..]].concat())),
-                _ => Err(refused("a block after the payload")),
+                _ => Err(refused("unexpected block after the payload")),
             };
         }
         if SECURITY_BLOCKS.contains(&kind)
@@ -225,7 +226,7 @@ mod tests {
 
     fn message(publication: &Publication) -> Message {
         let to = Address::parse(&publication.topic).unwrap();
-        Message::publish((MeshId([1; 32]), NodeId([2; 32])), publication, to, (AT, 7)).unwrap()
+        Message::from_publication((MeshId([1; 32]), NodeId([2; 32])), publication, to, (AT, 7)).unwrap()
     }
 
     fn publication(topic: &str, body: Vec<u8>) -> Publication {
@@ -233,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_published_is_read_again() {
+    fn a_published_message_round_trips() {
         let inbox = super::super::inbox(NodeId([3; 32]), &"shop".parse().unwrap(), 9);
         for topic in ["orders.new", &inbox] {
             let mut published = publication(topic, b"one pair of shoes".to_vec());
@@ -241,7 +242,10 @@ mod tests {
             published.urgency = Urgency::Expedited;
             let message = message(&published);
             assert_eq!(Message::read(message.bytes()), Ok(message.clone()));
-            assert_eq!((message.to().to_string(), message.body()), (topic.to_owned(), &published.body[..]));
+            assert_eq!(
+                (message.destination().to_string(), message.body()),
+                (topic.to_owned(), &published.body[..])
+            );
             assert_eq!((message.reply_to(), message.urgency), (Some(&*inbox), Urgency::Expedited));
             assert_eq!((message.node, message.workload.as_str()), (NodeId([2; 32]), "shop"));
             assert_eq!((message.published, message.lifetime), (AT, published.lifetime));
@@ -249,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn the_envelope_is_as_it_always_was() {
+    fn the_envelope_encoding_is_stable() {
         let inbox = super::super::inbox(NodeId([3; 32]), &"shop".parse().unwrap(), 9);
         let mut published = publication("orders.new", b"shoes".to_vec());
         published.reply_to = Some(inbox.clone());
@@ -311,7 +315,7 @@ mod tests {
                 changed[at] = byte;
             }
             if changed != bytes {
-                prop_assert!(Message::read(&changed).is_err(), "each byte is under a checksum");
+                prop_assert!(Message::read(&changed).is_err(), "every byte is covered by a checksum");
             }
             prop_assert!(Message::read(&bytes[..cut % bytes.len()]).is_err());
         }

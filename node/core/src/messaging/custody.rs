@@ -1,150 +1,153 @@
-//! What nodes say to one another of messages that wait, and what each writes down of them.
+//! The custody transfer protocol, and the entries that custodians persist.
 //!
-//! A message has one custodian for each workload that is to get it. The custodian sends it on, and forgets it
-//! once the next node says that it has it on its disk: bundles of version 7 have no such transfer of their own.
+//! A message has one custodian for each workload that must receive it. The custodian forwards the message,
+//! and deletes it once the next node confirms that it has persisted it. Version 7 of the Bundle Protocol has
+//! no custody transfer of its own.
 
 use super::MessageId;
 use minicbor::bytes::ByteVec;
 use minicbor::{Decode, Encode};
 use orbweave_model::{NodeId, Wall, WorkloadName};
 
-/// Workloads that one message is for, as far as one node looks after them.
+/// Maximum number of workloads listed in one [`Share`].
 pub const SUBSCRIBERS_MAX: usize = 256;
-/// Messages of one letter that are offered or answered.
+/// Maximum number of offers or responses in one [`CustodyMessage`].
 pub const OFFERS_MAX: usize = 256;
 
-/// Which of the workloads that subscribe to a message's topic.
+/// A subset of the workloads that subscribe to a message's topic.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Encode, Decode)]
 #[cbor(map)]
 pub struct Share {
-    /// These.
+    /// The explicitly named workloads.
     #[n(0)]
     pub subscribers: Vec<WorkloadName>,
-    /// All others but those that it names: on its way to a node that knows who subscribes.
+    /// If set, also includes all other subscribers except those listed. Used until the message reaches a node
+    /// that knows the subscribers.
     #[n(1)]
     pub all_but: Option<Vec<WorkloadName>>,
 }
 
-/// A letter about messages.
+/// A message of the custody transfer protocol.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum CustodyMessage {
-    /// Take this message over.
+    /// Requests that the receiver take custody of a message.
     #[n(0)]
     Transfer(#[n(0)] Transfer),
-    /// Would you take these over? Asked where a transfer may have arrived, and of a peer that never answered.
+    /// Asks whether the receiver needs these messages. Sent if an earlier transfer may have arrived, or if
+    /// the peer has never responded.
     #[n(1)]
     Offer(#[n(0)] Vec<Offered>),
-    /// What becomes of transfers and offers.
+    /// Responses to transfers and offers.
     #[n(2)]
     Answer(#[n(0)] Vec<Answer>),
 }
 
-/// A message that is handed over.
+/// A request to take custody of a message.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
 pub struct Transfer {
-    /// Names the answer.
+    /// The request ID, repeated in the response.
     #[n(0)]
     pub ticket: u64,
-    /// The envelope.
+    /// The encoded bundle.
     #[n(1)]
     pub bundle: ByteVec,
-    /// For whom the receiver takes it over.
+    /// The subscribers for which the receiver takes custody.
     #[n(2)]
     pub share: Share,
-    /// How long it is still of use, in milliseconds: clocks differ.
+    /// The remaining lifetime in milliseconds. It is relative because clocks differ.
     #[n(3)]
     pub left_ms: u64,
-    /// How often it is handed over with this time.
+    /// The number of custody transfers, including this one.
     #[n(4)]
     pub hops: u32,
 }
 
-/// A message that may be handed over.
+/// An offer to transfer a message, without the message itself.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
 pub struct Offered {
-    /// Names the answer.
+    /// The request ID, repeated in the response.
     #[n(0)]
     pub ticket: u64,
-    /// Which.
+    /// The ID of the offered message.
     #[n(1)]
     pub message: MessageId,
-    /// For whom.
+    /// The subscribers for which the receiver would take custody.
     #[n(2)]
     pub share: Share,
-    /// The length of its envelope.
+    /// The size of the encoded bundle.
     #[n(3)]
     pub bytes: u64,
-    /// How often it would be handed over with this time.
+    /// The number of custody transfers, including the offered one.
     #[n(4)]
     pub hops: u32,
-    /// How long it is still of use, in milliseconds.
+    /// The remaining lifetime in milliseconds.
     #[n(5)]
     pub left_ms: u64,
 }
 
-/// The answer to a transfer or an offer.
+/// The response to a transfer or an offer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
 pub struct Answer {
-    /// Which.
+    /// The ticket of the transfer or offer.
     #[n(0)]
     pub ticket: u64,
-    /// What becomes of it.
+    /// The receiver's decision.
     #[n(1)]
     pub reply: Reply,
 }
 
-/// What a node says to a message that it is to take over.
+/// A node's decision on a custody transfer or offer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 #[cbor(index_only)]
 pub enum Reply {
-    /// It has it on its disk, or saw to it before: whoever asks may forget it.
+    /// The receiver has persisted the message or already handled it. The sender may delete it.
     #[n(0)]
     Taken,
-    /// It lacks it: transfer it.
+    /// The receiver does not have the message. The sender should transfer it.
     #[n(1)]
     Wanted,
-    /// It has no room now.
+    /// The receiver currently has no capacity.
     #[n(2)]
     Full,
-    /// It cannot read it, or it is for nobody.
+    /// The message cannot be decoded or has no recipients.
     #[n(3)]
     Refused,
 }
 
-/// What a custodian writes down, one entry each.
+/// One of the two entries that a custodian persists for each message.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum CustodyEntry {
-    /// The envelope.
+    /// The encoded bundle.
     #[n(0)]
     Bundle(#[n(0)] ByteVec),
-    /// For whom it waits here.
+    /// The message's remaining recipients and expiry.
     #[n(1)]
     Custody(#[n(0)] Custody),
 }
 
-/// For whom a message waits at a node.
+/// The persisted custody state of a message on one node.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
 pub struct Custody {
-    /// Which message.
+    /// The message ID.
     #[n(0)]
     pub message: MessageId,
-    /// For whom.
+    /// The subscribers for which this node has custody.
     #[n(1)]
     pub share: Share,
-    /// When it is of no use any more, by this node's clock.
+    /// When the message expires, by this node's clock.
     #[n(2)]
     pub expires: Wall,
-    /// How long it was still of use when this was written, in milliseconds.
+    /// The remaining lifetime in milliseconds when this entry was written.
     #[n(3)]
     pub left_ms: u64,
-    /// How often it was handed over.
+    /// The number of custody transfers so far.
     #[n(4)]
     pub hops: u32,
-    /// Who handed it over; nobody did if it was published here.
+    /// The peer that transferred the message, or `None` if it was published on this node.
     #[n(5)]
     pub from: Option<NodeId>,
 }

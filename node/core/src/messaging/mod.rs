@@ -1,5 +1,5 @@
-//! What workloads send one another by topics: what is published, what a replica gets, and how it
-//! travels in between. What a node does with it is described at [`crate::messages`].
+//! Types for topic-based messaging between workloads: publications, deliveries and the wire format. See
+//! [`crate::messages`] for how a node processes them.
 
 mod address;
 mod bundle;
@@ -16,14 +16,15 @@ use orbweave_model::{Hash, InstanceId, Wall, WorkloadName};
 use std::fmt;
 use std::time::Duration;
 
-/// The body of one message. With its envelope it fits a letter; what is larger is a blob's business.
+/// Maximum size of a message body. With its envelope it fits in one message between nodes. Use a blob for
+/// larger data.
 pub const BODY_BYTES_MAX: usize = 1_000_000;
-/// The longest that a message may wait.
+/// Maximum lifetime of a message.
 pub const LIFETIME_MAX: Duration = Duration::from_secs(30 * 24 * 3_600);
-/// How long it does where nothing else is said.
+/// Default lifetime of a message.
 pub const LIFETIME: Duration = Duration::from_secs(24 * 3_600);
 
-/// Tells one message from all others, wherever it is: the hash of its envelope.
+/// The globally unique ID of a message: the hash of its envelope.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 #[cbor(transparent)]
 pub struct MessageId(#[n(0)] pub Hash);
@@ -34,20 +35,21 @@ impl fmt::Display for MessageId {
     }
 }
 
-/// Which messages go first where not all can: the classes that bundles had before version 7.
+/// The priority of a message when not all can be sent. These are the priority classes of the Bundle Protocol
+/// before version 7.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub enum Urgency {
-    /// After all others.
+    /// Lowest priority.
     Bulk,
-    /// In between.
+    /// Default priority.
     #[default]
     Normal,
-    /// Before all others.
+    /// Highest priority.
     Expedited,
 }
 
 impl From<u8> for Urgency {
-    /// What a newer version calls more urgent still is as urgent as can be here.
+    /// Maps unknown higher values from newer versions to `Expedited`.
     fn from(number: u8) -> Self {
         match number {
             0 => Self::Bulk,
@@ -57,107 +59,108 @@ impl From<u8> for Urgency {
     }
 }
 
-/// What an instance publishes.
+/// A request by an instance to publish a message.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Publication {
-    /// Its workload.
+    /// The publishing workload.
     pub workload: WorkloadName,
-    /// The topic; or the `reply_to` of a message that it got.
+    /// The topic, or the `reply_to` address of a received message.
     pub topic: String,
-    /// At most [`BODY_BYTES_MAX`].
+    /// The payload, at most [`BODY_BYTES_MAX`] bytes.
     pub body: Vec<u8>,
-    /// Where an answer goes: a topic, or an [`inbox`].
+    /// The address for a reply: a topic or an [`inbox`].
     pub reply_to: Option<String>,
-    /// When it is of no use any more; at most [`LIFETIME_MAX`].
+    /// Time after which the message expires, at most [`LIFETIME_MAX`].
     pub lifetime: Duration,
-    /// Whether it goes before others.
+    /// The priority of the message.
     pub urgency: Urgency,
 }
 
 impl Publication {
-    /// A message that wants no answer, and waits for a day at most.
+    /// Creates a publication with normal urgency, no reply address and a lifetime of one day.
     pub fn new(workload: WorkloadName, topic: impl Into<String>, body: Vec<u8>) -> Self {
         let (topic, urgency) = (topic.into(), Urgency::default());
         Self { workload, topic, body, reply_to: None, lifetime: LIFETIME, urgency }
     }
 }
 
-/// Names the answer to a [`Delivery`].
+/// Identifies a [`Delivery`] when its result is reported.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct DeliveryId(pub u64);
 
-/// A message for an instance of this node.
+/// A message to deliver to a local instance.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Delivery {
-    /// Names the answer.
+    /// The ID under which the result must be reported.
     pub id: DeliveryId,
-    /// Who gets it.
+    /// The receiving instance.
     pub instance: InstanceId,
-    /// Its workload.
+    /// The workload of the receiving instance.
     pub workload: WorkloadName,
-    /// Its slot.
+    /// The slot of the receiving instance.
     pub slot: u32,
-    /// The message: the same again if it is delivered once more, here or elsewhere.
+    /// The message ID, which is the same for every redelivery on any node.
     pub message: MessageId,
-    /// Its topic, or the [`inbox`] that it is for.
+    /// The topic or [`inbox`] that the message is addressed to.
     pub topic: String,
-    /// What it says.
+    /// The payload.
     pub body: Vec<u8>,
-    /// Where an answer goes, if one is wanted.
+    /// The address for a reply, if the sender expects one.
     pub reply_to: Option<String>,
-    /// When it was published, by the clock of that node.
+    /// When the message was published, by the publishing node's clock.
     pub published: Wall,
 }
 
-/// Why something was not published. Nothing of it is kept.
+/// The reason a message was not published. No part of the message is stored.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum PublishError {
-    /// No topic.
+    /// The topic is invalid.
     #[error(transparent)]
     Topic(#[from] TopicError),
-    /// Its specification does not name the topic.
-    #[error("{workload} may not publish to {topic}: its specification does not say so")]
+    /// The workload's specification does not allow the topic.
+    #[error("{workload} may not publish to {topic}: its specification does not allow that topic")]
     Denied {
-        /// The workload.
+        /// The publishing workload.
         workload: WorkloadName,
         /// The topic or inbox.
         topic: String,
     },
     /// The body is too long.
     #[error(
-        "a message of {len} bytes is too long: at most {BODY_BYTES_MAX} may be; pass what is larger by reference"
+        "a message of {len} bytes is too long: the limit is {BODY_BYTES_MAX} bytes; pass larger data by \
+         reference"
     )]
     TooLong {
-        /// Its length in bytes.
+        /// The length of the body in bytes.
         len: usize,
     },
-    /// Too much waits already.
+    /// The message queue is full.
     #[error(
-        "{messages} messages with {bytes} bytes wait for their way already, and more are not taken: {whose}"
+        "cannot accept the message, because {messages} messages ({bytes} bytes) are already queued: {whose}"
     )]
     Full {
-        /// How many.
+        /// Number of queued messages that count against the quota.
         messages: usize,
-        /// Their bytes.
+        /// Total size of the queued messages that count against the quota.
         bytes: u64,
-        /// Whether it is the workload's share that is used up, or all that the node has.
+        /// The quota that was exceeded: the workload's or the node's.
         whose: Quota,
     },
-    /// The node cannot keep it.
+    /// The node cannot store the message.
     #[error("{0}")]
     Unwritable(String),
 }
 
-/// Which bound of what waits was met.
+/// The message queue limit that was reached.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Quota {
-    /// That of one workload.
-    #[error("this workload has no more room on this node")]
+    /// The limit for one workload.
+    #[error("this workload's message quota on this node is exhausted")]
     Workload,
-    /// That of the node.
-    #[error("this node has no more room")]
+    /// The limit for the whole node.
+    #[error("this node's message queue is full")]
     Node,
 }

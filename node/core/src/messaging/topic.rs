@@ -1,63 +1,64 @@
-//! Topics, and what a workload's specification says of them.
+//! Topics, topic filters, and the topics that a workload's specification allows.
 
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
 
-/// A topic, or a filter of topics.
+/// Maximum length of a topic or topic filter.
 pub const TOPIC_BYTES_MAX: usize = 255;
-/// Filters of one workload, for what it publishes and for what it subscribes to.
+/// Maximum number of publish filters, and of subscribe filters, per workload.
 pub const FILTERS_MAX: usize = 64;
-/// How the address of an [inbox](super::inbox) begins, which is no topic.
-pub(crate) const ADDRESS: &str = "dtn:";
+/// Prefix of an [inbox](super::inbox) address. A topic may not start with it.
+pub(crate) const INBOX_SCHEME: &str = "dtn:";
 
-/// A filter that any one word of a topic passes.
-const ONE: &str = "*";
-/// A filter that all further words pass, at least one.
-const REST: &str = ">";
+/// The wildcard that matches exactly one word of a topic.
+const SINGLE_WILDCARD: &str = "*";
+/// The wildcard that matches one or more remaining words of a topic.
+const TAIL_WILDCARD: &str = ">";
 
-/// What messages are about: words with points between them, such as `orders.new`.
+/// The subject of a message: words separated by dots, such as `orders.new`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Topic(String);
 
-/// Topics of one kind: `*` stands for any one word, and `>` at the end for one or more, as in
-/// `orders.*` and `sensors.>`.
+/// A pattern that matches topics. `*` matches one word and a final `>` matches one or more, as in `orders.*`
+/// and `sensors.>`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Encode, Serialize, Deserialize)]
 #[cbor(transparent)]
 #[serde(try_from = "String", into = "String")]
 pub struct TopicFilter(#[n(0)] String);
 
-/// Why a text is no topic, or no filter of topics. Nothing was changed.
+/// The reason a string is not a valid topic or topic filter.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TopicError {
-    /// Empty, or too long.
-    #[error("a topic has 1 to {TOPIC_BYTES_MAX} bytes, and this one {0}")]
+    /// The topic is empty or too long.
+    #[error("a topic must have 1 to {TOPIC_BYTES_MAX} bytes, but this one has {0}")]
     Length(usize),
-    /// Two points in a row, or one at an end.
-    #[error("the topic {0:?} has an empty word: write words with one point between them, as in orders.new")]
+    /// The topic has two consecutive dots, or starts or ends with a dot.
+    #[error("the topic {0:?} has an empty word: separate words with single dots, as in orders.new")]
     EmptyWord(String),
-    /// A letter that no topic has.
-    #[error("the topic {0:?} has {1:?}, and may have visible ASCII characters alone")]
+    /// The topic contains an invalid character.
+    #[error("the topic {0:?} contains {1:?}, but only visible ASCII characters are allowed")]
     Character(String, char),
-    /// A wildcard where none may be.
+    /// The topic has a wildcard where none is allowed.
     #[error(
-        "the topic {0:?} has a wildcard that stands for nothing: in a specification * is one whole word and > the end, and nobody publishes to either"
+        "the topic {0:?} has a wildcard in an invalid position: in a specification, * must be a whole word \
+         and > must be the last word, and neither can be published to"
     )]
     Wildcard(String),
-    /// An address.
-    #[error("{0:?} is an address, and no topic")]
+    /// The string is an inbox address.
+    #[error("{0:?} is an address, not a topic")]
     Address(String),
 }
 
-fn check(text: &str) -> Result<(), TopicError> {
+fn validate_syntax(text: &str) -> Result<(), TopicError> {
     if !(1..=TOPIC_BYTES_MAX).contains(&text.len()) {
         return Err(TopicError::Length(text.len()));
     }
     if let Some(other) = text.chars().find(|c| !c.is_ascii_graphic()) {
         return Err(TopicError::Character(text.to_owned(), other));
     }
-    if text.starts_with(ADDRESS) {
+    if text.starts_with(INBOX_SCHEME) {
         return Err(TopicError::Address(text.to_owned()));
     }
     if text.split('.').any(str::is_empty) {
@@ -67,7 +68,7 @@ fn check(text: &str) -> Result<(), TopicError> {
 }
 
 impl Topic {
-    /// The topic as text.
+    /// Returns the topic as a string.
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -77,7 +78,7 @@ impl FromStr for Topic {
     type Err = TopicError;
 
     fn from_str(text: &str) -> Result<Self, TopicError> {
-        check(text)?;
+        validate_syntax(text)?;
         if text.contains(['*', '>']) {
             return Err(TopicError::Wildcard(text.to_owned()));
         }
@@ -92,18 +93,18 @@ impl fmt::Display for Topic {
 }
 
 impl TopicFilter {
-    /// The filter as text.
+    /// Returns the filter as a string.
     pub fn as_str(&self) -> &str {
         &self.0
     }
 
-    /// Whether a topic passes.
+    /// Returns whether `topic` matches this filter.
     pub fn passes(&self, topic: &Topic) -> bool {
         let (mut filter, mut words) = (self.0.split('.'), topic.0.split('.'));
         loop {
             match (filter.next(), words.next()) {
-                (Some(REST), Some(_)) | (None, None) => return true,
-                (Some(ONE), Some(_)) => {}
+                (Some(TAIL_WILDCARD), Some(_)) | (None, None) => return true,
+                (Some(SINGLE_WILDCARD), Some(_)) => {}
                 (Some(wanted), Some(word)) if wanted == word => {}
                 _ => return false,
             }
@@ -115,12 +116,12 @@ impl FromStr for TopicFilter {
     type Err = TopicError;
 
     fn from_str(text: &str) -> Result<Self, TopicError> {
-        check(text)?;
+        validate_syntax(text)?;
         let last = text.split('.').count() - 1;
-        let is_fine = |(at, word): (usize, &str)| {
-            word == ONE || (word == REST && at == last) || !word.contains(['*', '>'])
+        let is_valid = |(at, word): (usize, &str)| {
+            word == SINGLE_WILDCARD || (word == TAIL_WILDCARD && at == last) || !word.contains(['*', '>'])
         };
-        if text.split('.').enumerate().all(is_fine) {
+        if text.split('.').enumerate().all(is_valid) {
             Ok(Self(text.to_owned()))
         } else {
             Err(TopicError::Wildcard(text.to_owned()))
@@ -154,36 +155,37 @@ impl<'b, C> Decode<'b, C> for TopicFilter {
     }
 }
 
-/// The topics that a workload may publish and subscribe to. Begin with the default, which has none.
+/// The topics that a workload may publish and subscribe to. Construct with [`Default`], which allows none,
+/// then set fields.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Encode, Decode)]
 #[cbor(map)]
 #[non_exhaustive]
 pub struct Topics {
-    /// What its instances may publish.
+    /// The topics that the workload's instances may publish to.
     #[n(0)]
     pub publishes: Vec<TopicFilter>,
-    /// Of which messages one of its replicas gets each.
+    /// The topics that the workload subscribes to. One of its replicas receives each message.
     #[n(1)]
     pub subscribes: Vec<TopicFilter>,
 }
 
 impl Topics {
-    /// Whether it names none.
+    /// Returns whether there are no filters.
     pub fn is_empty(&self) -> bool {
         self.publishes.is_empty() && self.subscribes.is_empty()
     }
 
-    /// Whether a workload with these may publish to a topic.
+    /// Returns whether the workload may publish to `topic`.
     pub fn may_publish(&self, topic: &Topic) -> bool {
         self.publishes.iter().any(|filter| filter.passes(topic))
     }
 
-    /// Whether a workload with these gets what is published to a topic.
+    /// Returns whether the workload subscribes to `topic`.
     pub fn subscribes_to(&self, topic: &Topic) -> bool {
         self.subscribes.iter().any(|filter| filter.passes(topic))
     }
 
-    /// What is above its bound, and the bound.
+    /// Returns a description of the exceeded limit and its value, if there are too many filters.
     pub fn beyond(&self) -> Option<(&'static str, u64)> {
         let longest = self.publishes.len().max(self.subscribes.len());
         (longest > FILTERS_MAX)
@@ -195,12 +197,12 @@ impl Topics {
 mod tests {
     use super::*;
 
-    fn passes(filter: &str, topic: &str) -> bool {
+    fn filter_matches(filter: &str, topic: &str) -> bool {
         filter.parse::<TopicFilter>().unwrap().passes(&topic.parse().unwrap())
     }
 
     #[test]
-    fn a_topic_passes_the_filters_that_describe_it() {
+    fn filters_match_the_expected_topics() {
         for (filter, topic, expected) in [
             ("orders.new", "orders.new", true),
             ("orders.new", "orders.old", false),
@@ -214,16 +216,16 @@ mod tests {
             ("orders.*.eu", "orders.new.eu", true),
             ("orders.new.eu", "orders.new", false),
         ] {
-            assert_eq!(passes(filter, topic), expected, "{filter} {topic}");
+            assert_eq!(filter_matches(filter, topic), expected, "{filter} {topic}");
         }
     }
 
     #[test]
-    fn what_is_no_topic_says_why() {
+    fn invalid_topics_are_rejected_with_a_reason() {
         let long = "x".repeat(TOPIC_BYTES_MAX + 1);
         for (text, why) in [
             ("", "1 to 255 bytes"),
-            (&long, "this one 256"),
+            (&long, "this one has 256"),
             ("a..b", "an empty word"),
             (".a", "an empty word"),
             ("a b", "visible ASCII"),

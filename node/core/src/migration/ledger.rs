@@ -1,156 +1,157 @@
-//! The value by which the nodes of a migration agree.
+//! The ledger: the shared value through which the nodes of a migration coordinate.
 
 use super::Writers;
 use minicbor::{Decode, Encode};
 use orbweave_model::NodeId;
 use orbweave_model::wire::{self, WireError};
 
-/// What the keys of ledgers begin with. They are neither copied nor listed.
+/// Prefix of ledger keys. Such keys are neither copied nor listed.
 pub const LEDGER_PREFIX: &str = "orbweave-migration/";
-/// Stores of the mesh have their ledgers in this one, which is never full and lets nothing expire.
+/// Name of the store that holds the ledgers of `mesh` stores. It never fills up, and its entries never
+/// expire.
 pub const LEDGERS: &str = ".ledgers";
 const BYTES_MAX: usize = 512 * 1024;
 
-/// How far a migration is.
+/// The shared state of a migration.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Encode, Decode)]
 #[cbor(map)]
 pub struct Ledger {
-    /// Counts up with each change, so that a late compare-and-swap never matches.
+    /// Incremented on every change, so that a delayed compare-and-swap never matches.
     #[n(0)]
     pub version: u64,
-    /// Its phase.
+    /// The current phase.
     #[n(1)]
     pub phase: Phase,
-    /// How often it was frozen.
+    /// Number of freezes so far.
     #[n(2)]
     pub freezes: u32,
-    /// The nodes that take part, the copier first.
+    /// The participating nodes. The first is the copier.
     #[n(3)]
     pub members: Vec<Member>,
-    /// What the copier has done.
+    /// The copier's progress.
     #[n(4)]
     pub progress: Progress,
-    /// Why it was cancelled.
+    /// The reason the migration was cancelled, if it was.
     #[n(5)]
     pub why: Option<String>,
 }
 
-/// See the [module](super).
+/// The phase of a migration. See the [module documentation](super).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Encode, Decode)]
 #[cbor(index_only)]
 pub enum Phase {
-    /// Nodes join.
+    /// Nodes are joining the ledger.
     #[n(0)]
     #[default]
     Gathering,
-    /// Keys are copied.
+    /// Keys are being copied to the new provider.
     #[n(1)]
     Copying,
-    /// Operations wait.
+    /// Operations are paused while the last writes are copied.
     #[n(2)]
     Frozen,
-    /// The old provider holds.
+    /// The migration was cancelled. The old provider remains authoritative.
     #[n(3)]
     Cancelled,
-    /// The new provider holds.
+    /// The migration completed. The new provider is authoritative.
     #[n(4)]
     Moved,
 }
 
-/// A node that takes part.
+/// A node that takes part in a migration.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
 pub struct Member {
-    /// The node.
+    /// The node's ID.
     #[n(0)]
     pub node: NodeId,
-    /// Drawn when it joined: another after a restart.
+    /// A random incarnation number, chosen on joining. It differs after a restart.
     #[n(1)]
     pub life: u64,
-    /// Its name.
+    /// The node's name.
     #[n(2)]
     pub name: String,
-    /// Its zone.
+    /// The node's zone.
     #[n(3)]
     pub zone: String,
-    /// Whether it has done its part of this phase.
+    /// Whether the node has completed its part of the current phase.
     #[n(4)]
     pub is_ready: bool,
 }
 
-/// What the copier has done.
+/// The progress of the node that copies all keys.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Encode, Decode)]
 #[cbor(map)]
 pub struct Progress {
-    /// Keys of the old store that it copied.
+    /// Number of keys copied from the old store.
     #[n(0)]
     pub keys: u64,
-    /// Their values.
+    /// Total size of the copied values.
     #[n(1)]
     pub bytes: u64,
-    /// Batches that it listed or deleted: the sign that it lives.
+    /// Number of batches listed or deleted. An increase shows that the copier is alive.
     #[n(2)]
     pub batches: u64,
 }
 
-/// What a node tells an operator of a migration.
+/// A node's status report on a migration, for operators.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Encode, Decode)]
 #[cbor(map)]
 pub struct Report {
-    /// The migration; 0 if the node knows of none.
+    /// The ID of the migration, or 0 if the node knows of none.
     #[n(0)]
     pub id: u64,
-    /// Whether it has tried the providers, and can use them.
+    /// Whether the node has tested the providers and can use them.
     #[n(1)]
     pub is_checked: bool,
-    /// By the last ledger that it read.
+    /// The phase in the last ledger that the node read.
     #[n(2)]
     pub phase: Option<Phase>,
-    /// The same.
+    /// The progress in the last ledger that the node read.
     #[n(3)]
     pub progress: Progress,
     /// Why the check failed, the ledger cannot be used, or the migration was cancelled.
     #[n(4)]
     pub why: Option<String>,
-    /// The longest time for which it held operations back.
+    /// The longest time for which the node paused operations, in milliseconds.
     #[n(5)]
     pub paused_ms: u64,
 }
 
 impl Phase {
-    /// Whether the migration is over.
+    /// Returns whether the migration has completed or was cancelled.
     pub fn is_final(self) -> bool {
         matches!(self, Self::Moved | Self::Cancelled)
     }
 }
 
 impl Ledger {
-    /// The key of a migration's ledger.
+    /// Returns the key of a migration's ledger.
     pub fn key(migration: u64) -> String {
         format!("{LEDGER_PREFIX}{migration:016x}")
     }
 
-    /// Its value.
+    /// Encodes the ledger as a store value.
     pub fn encode(&self) -> Vec<u8> {
         wire::encode(self)
     }
 
-    /// Reads its value.
+    /// Decodes a ledger from a store value.
     pub fn decode(bytes: &[u8]) -> Result<Self, WireError> {
         wire::decode_open("the ledger of a migration", bytes, BYTES_MAX)
     }
 
-    pub(super) fn is_ready(&self) -> bool {
+    pub(super) fn all_ready(&self) -> bool {
         self.members.iter().all(|member| member.is_ready)
     }
 
-    pub(super) fn enter(&mut self, phase: Phase) {
+    pub(super) fn enter_phase(&mut self, phase: Phase) {
         self.phase = phase;
         self.members.iter_mut().for_each(|member| member.is_ready = false);
     }
 
-    /// The writers that have not joined, by name.
-    pub(super) fn absent(&self, writers: &Writers) -> Vec<String> {
+    /// Returns the names of the writers that have not joined.
+    pub(super) fn absent_writers(&self, writers: &Writers) -> Vec<String> {
         let nodes =
             writers.nodes.iter().filter(|(node, _)| self.members.iter().all(|member| member.node != **node));
         let zones =
@@ -158,8 +159,9 @@ impl Ledger {
         nodes.map(|(_, name)| name.clone()).chain(zones.map(|zone| format!("the zone {zone}"))).collect()
     }
 
-    /// For whom the others wait, in words.
-    pub(super) fn late(&self, mut absent: Vec<String>) -> String {
+    /// Formats the names of the participants that delay the phase: the `absent` ones or, if there are none,
+    /// the members that are not ready.
+    pub(super) fn format_stragglers(&self, mut absent: Vec<String>) -> String {
         if absent.is_empty() {
             absent.extend(
                 self.members.iter().filter(|member| !member.is_ready).map(|member| member.name.clone()),

@@ -1,15 +1,18 @@
-//! Moves a key-value store to another provider while it is used.
+//! Migrates a key-value store to another provider while it is in use.
 //!
-//! The nodes that run the workload agree through a [`Ledger`]: one key of the old store, changed by compare-and-swap. All
-//! of them reach it, in whichever zone they are, and no clock decides which provider holds.
+//! The nodes that run the workload coordinate through a [`Ledger`]: one key in the old store, updated by
+//! compare-and-swap. Nodes in every zone can reach it, and no clock decides which provider is authoritative.
 //!
-//! 1. *Gathering.* Each node joins the ledger, and from then on notes the keys that it writes.
-//! 2. *Copying.* The first member copies all keys, and each member those that it noted. A key is copied until it reads
-//!    the same after the copy as before, so that the last of several copies is right.
-//! 3. *Frozen.* Members hold new operations back, and copy the rest. The last one that is ready records *Moved*. If that
-//!    takes too long any member goes back to *Copying*, and after some attempts to *Cancelled*.
+//! 1. *Gathering.* Each node joins the ledger, and from then on tracks the keys that it writes.
+//! 2. *Copying.* The first member copies all keys, and each member copies the keys that it tracked. A key is
+//!    copied until it reads the same before and after the copy, so that the last of several copies is
+//!    correct.
+//! 3. *Frozen.* Members pause new operations and copy the remaining keys. The last member to become ready
+//!    records *Moved*. If that takes too long, any member reverts to *Copying*, or after several attempts to
+//!    *Cancelled*.
 //!
-//! A member that crashed has lost its notes. It never gets ready, so the store stays where it was.
+//! A member that crashed has lost its tracked keys. It never becomes ready, so the store stays with the old
+//! provider.
 
 mod ledger;
 #[cfg(test)]
@@ -21,92 +24,96 @@ use orbweave_model::{Mono, NodeId, limit};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// A freeze is ended after this, so that no operation waits for a second.
+/// Maximum duration of a freeze, chosen so that no operation waits a full second.
 const FREEZE_MAX: Duration = Duration::from_millis(800);
-/// Freezes before the migration is cancelled, and the time between two.
+/// Maximum number of freezes before the migration is cancelled. They are `FREEZE_PAUSE` apart.
 const FREEZES_MAX: u32 = 5;
 const FREEZE_PAUSE: Duration = Duration::from_secs(2);
-/// Gathering lasts at least so long: a former holder, for which nobody waits, may still answer a request.
+/// Minimum duration of the gathering phase. A former holder, which is not required to join, may still be
+/// serving a request.
 const GATHER_MIN: Duration = Duration::from_millis(500);
-/// A ledger that does not change for so long is cancelled.
+/// Time without a change to the ledger after which the migration is cancelled.
 const STALLED_AFTER: Duration = Duration::from_secs(30);
-/// The copier records its progress so often.
-const PROGRESS_EVERY: Duration = Duration::from_millis(250);
+/// Interval at which the copier records its progress.
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Who may be writing to a workload's stores, as one node sees it. All of them must take part.
+/// The nodes and zones that may be writing to a workload's stores, as seen by one node. All of them must take
+/// part in a migration.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Writers {
-    /// Nodes of its own zone, with their names.
+    /// The writers in this node's zone, with their names.
     pub nodes: BTreeMap<NodeId, String>,
-    /// Zones; a member there knows their nodes.
+    /// The zones with writers. A member in each zone knows the individual nodes.
     pub zones: BTreeSet<String>,
 }
 
-/// What a node knows beside the ledger.
+/// A node's local migration state, which is not in the ledger.
 #[derive(Debug, Clone, Default)]
 pub struct Local {
-    /// Who must take part.
+    /// The nodes and zones that must take part.
     pub writers: Writers,
-    /// Whether it wrote to the old store before it began to note keys.
+    /// Whether this node wrote to the old store before it started tracking keys.
     pub wrote_before: bool,
-    /// Whether it reached the new provider and, as the copier, has emptied it.
+    /// Whether this node has reached the new provider and, if it is the copier, has emptied the new store.
     pub is_prepared: bool,
-    /// What it has done as the copier.
+    /// This node's progress as the copier.
     pub progress: Progress,
-    /// Whether that is all.
+    /// Whether this node, as the copier, has copied all keys.
     pub has_copied_all: bool,
-    /// Whether it holds operations back, has none under way, and has copied all that it noted.
+    /// Whether this node has paused new operations, has none in flight, and has copied all tracked keys.
     pub is_drained: bool,
-    /// Why it cannot go on.
+    /// The error that prevents this node from continuing, if any.
     pub failure: Option<String>,
 }
 
-/// Where a node sends operations.
+/// Where a node sends store operations during a migration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Gate {
-    /// Nowhere yet, and writes that are under way are not acknowledged: others may have moved without it.
+    /// Operations wait, and writes in flight are not acknowledged: the migration may have completed without
+    /// this node.
     Joining,
-    /// To the old provider.
+    /// Operations go to the old provider.
     Old,
-    /// Nowhere yet.
+    /// Operations wait until the freeze ends.
     Frozen,
-    /// To the new provider.
+    /// Operations go to the new provider.
     New,
 }
 
-/// One node's part in a migration.
+/// The migration state machine of one node.
 #[derive(Debug)]
 pub struct Participant {
     me: Member,
-    /// The phase and the freezes of the last ledger, and since when it has them.
+    /// The phase and freeze count of the last ledger read, and when they were first seen.
     phase: Option<((Phase, u32), Mono)>,
-    /// The same of its version.
+    /// The version of the last ledger read, and when it was first seen.
     version: Option<(u64, Mono)>,
 }
 
 impl Participant {
-    /// It has not seen the ledger yet.
+    /// Creates a participant that has not read the ledger yet.
     pub fn new(me: Member) -> Self {
         Self { me, phase: None, version: None }
     }
 
-    /// Whether it is the one that copies all keys.
+    /// Returns whether this node is the copier, the member that copies all keys.
     pub fn is_copier(&self, ledger: &Ledger) -> bool {
-        self.index(ledger) == Some(0)
+        self.member_index(ledger) == Some(0)
     }
 
-    /// Where operations go by this ledger.
+    /// Returns where operations must go according to `ledger`.
     pub fn gate(&self, ledger: &Ledger) -> Gate {
         match ledger.phase {
             Phase::Moved => Gate::New,
             Phase::Cancelled => Gate::Old,
-            _ if self.index(ledger).is_none() => Gate::Joining,
+            _ if self.member_index(ledger).is_none() => Gate::Joining,
             Phase::Frozen => Gate::Frozen,
             Phase::Gathering | Phase::Copying => Gate::Old,
         }
     }
 
-    /// What to swap the ledger for, if anything. The default stands for a ledger that is not there.
+    /// Returns the ledger to compare-and-swap in, or `None` if no change is needed. Pass the default ledger
+    /// if none exists yet.
     pub fn propose(&mut self, now: Mono, ledger: &Ledger, local: &Local) -> Option<Ledger> {
         if ledger.phase.is_final() {
             return None;
@@ -122,24 +129,24 @@ impl Participant {
         if self.version.is_some_and(|(seen, _)| ledger.version < seen) {
             return Err(CancelReason::DataLost);
         }
-        let in_phase = age(&mut self.phase, (ledger.phase, ledger.freezes), now);
-        let unchanged = age(&mut self.version, ledger.version, now);
+        let in_phase = unchanged_for(&mut self.phase, (ledger.phase, ledger.freezes), now);
+        let unchanged = unchanged_for(&mut self.version, ledger.version, now);
         if let Some(why) = &local.failure {
             return Err(CancelReason::Local(why.clone()));
         }
-        let Some(index) = self.index(ledger) else { return self.join(ledger, local) };
-        let absent = ledger.absent(&local.writers);
+        let Some(index) = self.member_index(ledger) else { return self.join(ledger, local) };
+        let absent = ledger.absent_writers(&local.writers);
         let may_be_ready = absent.is_empty() && local.is_prepared;
-        if index == 0 && (local.has_copied_all || unchanged >= PROGRESS_EVERY) {
+        if index == 0 && (local.has_copied_all || unchanged >= PROGRESS_INTERVAL) {
             ledger.progress = local.progress;
         }
         match ledger.phase {
             Phase::Gathering => {
                 ledger.members[index].is_ready |= may_be_ready && in_phase >= GATHER_MIN;
-                if ledger.is_ready() {
-                    ledger.enter(Phase::Copying);
+                if ledger.all_ready() {
+                    ledger.enter_phase(Phase::Copying);
                 } else if unchanged >= STALLED_AFTER {
-                    return Err(CancelReason::Absent { nodes: ledger.late(absent) });
+                    return Err(CancelReason::Absent { nodes: ledger.format_stragglers(absent) });
                 }
             }
             Phase::Copying if unchanged >= STALLED_AFTER => {
@@ -151,16 +158,16 @@ impl Participant {
                     && (ledger.freezes == 0 || in_phase >= FREEZE_PAUSE) =>
             {
                 ledger.freezes = ledger.freezes.saturating_add(1);
-                ledger.enter(Phase::Frozen);
+                ledger.enter_phase(Phase::Frozen);
             }
             Phase::Frozen => {
                 ledger.members[index].is_ready |= may_be_ready && local.is_drained;
-                if ledger.is_ready() {
+                if ledger.all_ready() {
                     ledger.phase = Phase::Moved;
                 } else if in_phase >= FREEZE_MAX && ledger.freezes >= FREEZES_MAX {
-                    return Err(CancelReason::FreezeTimedOut { nodes: ledger.late(absent) });
+                    return Err(CancelReason::FreezeTimedOut { nodes: ledger.format_stragglers(absent) });
                 } else if in_phase >= FREEZE_MAX {
-                    ledger.enter(Phase::Copying);
+                    ledger.enter_phase(Phase::Copying);
                 }
             }
             Phase::Copying | Phase::Moved | Phase::Cancelled => {}
@@ -183,7 +190,7 @@ impl Participant {
         Ok(())
     }
 
-    fn index(&self, ledger: &Ledger) -> Option<usize> {
+    fn member_index(&self, ledger: &Ledger) -> Option<usize> {
         ledger.members.iter().position(|member| (member.node, member.life) == (self.me.node, self.me.life))
     }
 }
@@ -191,7 +198,7 @@ impl Participant {
 /// Why a participant cancels the migration.
 #[derive(Debug, thiserror::Error)]
 enum CancelReason {
-    #[error("the old provider lost data meanwhile")]
+    #[error("the old provider lost data during the migration")]
     DataLost,
     #[error("{} did not take part", .nodes)]
     Absent { nodes: String },
@@ -199,9 +206,9 @@ enum CancelReason {
     CopyStalled { node: String },
     #[error("{} did not copy the last writes in time", .nodes)]
     FreezeTimedOut { nodes: String },
-    #[error("{name} was restarted meanwhile")]
+    #[error("{name} was restarted during the migration")]
     Restarted { name: String },
-    #[error("{name} heard of it only after the copy began")]
+    #[error("{name} joined the migration after copying had started")]
     JoinedLate { name: String },
     #[error("more than {} nodes run the workload", limit::MEMBERS_MAX)]
     TooManyMembers,
@@ -210,8 +217,8 @@ enum CancelReason {
     Local(String),
 }
 
-/// For how long a value has been the same.
-fn age<T: PartialEq>(seen: &mut Option<(T, Mono)>, value: T, now: Mono) -> Duration {
+/// Records `value` in `seen`, and returns how long it has been unchanged.
+fn unchanged_for<T: PartialEq>(seen: &mut Option<(T, Mono)>, value: T, now: Mono) -> Duration {
     seen.take_if(|(before, _)| *before != value);
     now.since(seen.get_or_insert((value, now)).1)
 }

@@ -1,8 +1,8 @@
-//! Who is away and since when, and whether a workload waits for it: what its
-//! [contract](orbweave_scheduler::contract) promises to holders that others miss.
+//! Tracks how long holders have been absent, and whether a workload's
+//! [contract](orbweave_scheduler::contract) reserves their slots in the meantime.
 
 use crate::node::Node;
-use crate::node::refresh::LIFE;
+use crate::node::refresh::RECORD_TTL;
 use orbweave_model::plant::{self, Plant};
 use orbweave_model::{Mono, NodeId, WorkloadName};
 use orbweave_scheduler::contract::{Absence, Contract, Replace};
@@ -11,123 +11,132 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 impl Node {
-    /// Whether a holder keeps its slots of a workload: it is there, or the workload waits for it. A
-    /// surrogate that is lost while the original is away is waited for as well, and nothing runs
-    /// meanwhile.
-    pub(crate) fn keeps(&self, name: &WorkloadName, holder: NodeId) -> bool {
+    /// Returns whether a holder keeps its slots of a workload, because it is present or the workload's
+    /// contract waits for it.
+    ///
+    /// The contract also waits for a surrogate that is lost while the original is absent. No replica runs in
+    /// the meantime.
+    pub(crate) fn retains_slots(&self, name: &WorkloadName, holder: NodeId) -> bool {
         let Some(contract) = self.catalogue.contracts().get(name) else { return self.counts(holder) };
         self.absence(contract, holder).is_none_or(|absence| contract.keeps(absence))
     }
 
-    /// Whether a holder is there, and nobody stands in for it while it is dark.
-    pub(crate) fn serves(&self, name: &WorkloadName, holder: NodeId) -> bool {
-        if plant::on(Plant::SurrogateStays) && holder != self.ctx.me && self.catalogue.may_be_covered(holder)
+    /// Returns whether a holder is present and is not being replaced by a surrogate while it is dark.
+    pub(crate) fn is_serving(&self, name: &WorkloadName, holder: NodeId) -> bool {
+        if plant::on(Plant::SurrogateStays)
+            && holder != self.ctx.me
+            && self.catalogue.may_have_surrogates(holder)
         {
             return false;
         }
-        self.counts(holder) && (self.catalogue.contracts().is_empty() || self.keeps(name, holder))
+        self.counts(holder) && (self.catalogue.contracts().is_empty() || self.retains_slots(name, holder))
     }
 
-    /// How a holder is away; `None` if it is not.
+    /// Returns the kind and duration of a holder's absence, or `None` if it is present.
     fn absence(&self, contract: &Contract, holder: NodeId) -> Option<Absence> {
         if self.counts(holder) {
-            let dark = (contract.replace == Replace::Surrogate).then(|| self.dark_for(holder));
+            let dark = (contract.replace == Replace::Surrogate).then(|| self.dark_duration(holder));
             return dark.flatten().map(Absence::Dark);
         }
         if !self.nodes.contains_key(&holder) {
             return Some(Absence::Forgotten);
         }
-        // A node that left in order claims the slots that wait for it, and no others.
+        // A node that left gracefully claims only the slots that must wait for it.
         let lost = self.ctx.now.mono.since(self.partition.lost_since(holder));
-        Some(Absence::Lost(self.dark_for(holder).map_or(lost, |dark| dark.max(lost))))
+        Some(Absence::Lost(self.dark_duration(holder).map_or(lost, |dark| dark.max(lost))))
     }
 
-    /// How long a node on scheduled links has been out of everybody's reach. One that is on such links itself
-    /// judges nobody.
-    fn dark_for(&self, node: NodeId) -> Option<Duration> {
-        self.links.dark_for(self.ctx.wall(), node).filter(|_| !self.is_intermittent())
+    /// Returns how long a node on scheduled links has been out of reach of all stations. Always `None` if
+    /// this node is on scheduled links itself.
+    fn dark_duration(&self, node: NodeId) -> Option<Duration> {
+        self.links.dark_duration(self.ctx.wall(), node).filter(|_| !self.is_on_scheduled_links())
     }
 
-    /// Whether the claims of a node on scheduled links count; `None` for any other node.
-    pub(crate) fn intermittent_counts(&self, node: NodeId) -> Option<bool> {
-        // Its host sent only the claims that count; this node judges nobody.
-        if self.is_intermittent() {
+    /// Returns whether the claims of a node on scheduled links count, or `None` for any other node.
+    pub(crate) fn scheduled_claims_count(&self, node: NodeId) -> Option<bool> {
+        // This node's host sent only the claims that count, and this node does not evaluate liveness itself.
+        if self.is_on_scheduled_links() {
             return Some(self.nodes.contains_key(&node));
         }
         self.links.is_lost(node).map(|is_lost| !is_lost)
     }
 
-    /// Looks at workloads whose patience with somebody ended since the last look.
+    /// Re-evaluates the workloads whose timeout for an absent holder or zone has expired since the last call.
     pub(crate) fn tick_contracts(&mut self) {
         let now = self.ctx.now.mono;
         for node in self.partition.take_settled(now) {
             self.enqueue_claims_of(node);
         }
-        let last = self.partition.look(now);
+        let last = self.partition.record_absence_check(now);
         if self.catalogue.contracts().is_empty() {
             return;
         }
         let (mut nodes, mut lost) = (BTreeSet::new(), BTreeSet::new());
         for (name, contract) in self.catalogue.contracts() {
-            let ends =
+            let has_just_expired =
                 |since: Mono| (last < since + contract.lost_after()) && since + contract.lost_after() <= now;
             let holders = self.catalogue.claims().get(name).into_iter().flatten().map(|(holder, _)| *holder);
-            if holders.filter(|holder| !self.counts(*holder)).any(|h| ends(self.partition.lost_since(h))) {
+            if holders
+                .filter(|holder| !self.counts(*holder))
+                .any(|h| has_just_expired(self.partition.lost_since(h)))
+            {
                 nodes.insert(name.clone());
             }
-            if self.zones.lost_since().any(ends) {
+            if self.zones.lost_since().any(has_just_expired) {
                 lost.insert(name.clone());
             }
         }
         self.queue.enqueue_each(nodes);
-        self.with_zones(|zones, ctx, _| lost.iter().for_each(|name| zones.reassign(ctx, name)));
-        self.look_for_most();
-        self.keep_absent();
-        if !self.is_intermittent() && self.info.lives_ms.is_some_and(|lives| lives < self.life_ms()) {
+        self.with_zones(|zones, ctx, _| lost.iter().for_each(|name| zones.invalidate_assignments(ctx, name)));
+        self.check_zone_majority();
+        self.retain_absent_members();
+        if !self.is_on_scheduled_links()
+            && self.info.lives_ms.is_some_and(|lives| lives < self.record_ttl_ms())
+        {
             self.publish_node_record();
         }
     }
 
-    /// How long this node's record has to live: others wait for what it holds no longer than
-    /// they know of it.
-    pub(crate) fn life_ms(&self) -> u64 {
+    /// Returns the TTL that this node's record needs, in milliseconds. Other nodes reserve its slots only
+    /// while they have its record.
+    pub(crate) fn record_ttl_ms(&self) -> u64 {
         let held = self.catalogue.claimed_by(self.ctx.me).iter();
         let planned = self.authority.genesis().partition_max();
         let contracts = held.filter_map(|name| self.catalogue.contracts().get(name));
         let longest = contracts.map(|contract| match contract.replace {
             Replace::Never => planned,
-            Replace::Lost | Replace::Surrogate => (LIFE + contract.lost_after()).min(planned),
+            Replace::Lost | Replace::Surrogate => (RECORD_TTL + contract.lost_after()).min(planned),
         });
-        longest.fold(LIFE, Duration::max).as_millis() as u64
+        longest.fold(RECORD_TTL, Duration::max).as_millis() as u64
     }
 
-    /// The absent node or zone for which a slot waits, in words.
-    pub(crate) fn awaited_in_words(&self, name: &WorkloadName, slot: u32) -> Option<String> {
+    /// Describes the absent node or zone that a slot is waiting for, if any.
+    pub(crate) fn describe_awaited_holder(&self, name: &WorkloadName, slot: u32) -> Option<String> {
         let contract = self.catalogue.contracts().get(name)?;
         let zone = || {
-            let (zone, since) = self.zones.awaited(self.ctx.now.mono, &self.catalogue, name, slot)?;
+            let (zone, since) = self.zones.awaited_zone(self.ctx.now.mono, &self.catalogue, name, slot)?;
             Some((format!("zone {zone}"), since, String::new()))
         };
         let claims = self.catalogue.claims().get(name).into_iter().flatten();
         let mut claims =
             claims.filter(|(_, claim)| claim.at(slot).is_some_and(|r| r.phase != Phase::Draining));
-        let node = claims.find(|(holder, _)| !self.counts(**holder) && self.keeps(name, **holder));
+        let node = claims.find(|(holder, _)| !self.counts(**holder) && self.retains_slots(name, **holder));
         let node = node.map(|(holder, _)| {
             let (node, since) = (self.name(*holder), self.partition.lost_since(*holder));
-            let way_out = format!("; `orbweave drain {node}` gives it to another");
+            let way_out = format!("; `orbweave drain {node}` moves the slot to another node");
             (node, since, way_out)
         });
         let (who, since, way_out) = node.or_else(zone)?;
         let left = contract.lost_after().saturating_sub(self.ctx.now.mono.since(since)).as_secs();
         let until = match contract.replace {
-            Replace::Never => "until that is back".to_owned(),
-            Replace::Lost | Replace::Surrogate => format!("for {left} s more"),
+            Replace::Never => "until it returns".to_owned(),
+            Replace::Lost | Replace::Surrogate => format!("for another {left} s"),
         };
-        Some(format!("{name}/{slot} waits for {who}, which is not heard, {until}{way_out}"))
+        Some(format!("{name}/{slot} is waiting for {who}, which is unreachable, {until}{way_out}"))
     }
 
-    /// The node in whose place another one runs a slot, until it is back.
-    pub(crate) fn stands_in_for(&self, name: &WorkloadName, slot: u32, epoch: u64) -> Option<NodeId> {
+    /// Returns the absent original holder of a slot, if the claim with `epoch` is a surrogate for it.
+    pub(crate) fn surrogate_for(&self, name: &WorkloadName, slot: u32, epoch: u64) -> Option<NodeId> {
         self.catalogue.contracts().get(name).filter(|contract| contract.replace == Replace::Surrogate)?;
         let claims = self
             .catalogue
@@ -139,6 +148,6 @@ impl Node {
         before
             .min_by_key(|(_, range)| range.epoch)
             .map(|(holder, _)| *holder)
-            .filter(|h| !self.serves(name, *h))
+            .filter(|h| !self.is_serving(name, *h))
     }
 }

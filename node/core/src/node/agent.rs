@@ -1,12 +1,12 @@
-//! The agent, what it sees of the rest of the node, and what follows from its decisions.
+//! Connects the agent to the rest of the node, and applies its decisions.
 
-use crate::agent::view::{Members, Place, View, Zones};
-use crate::agent::{Agent, Changes, Fate, Fetch, PendingClaim, Response};
+use crate::agent::view::{LocalPlacement, Members, View, Zones};
+use crate::agent::{Agent, Changes, Fetch, OfferDecision, PendingClaim, SlotAction};
 use crate::catalogue::Catalogue;
 use crate::claim::Claim;
 use crate::context::Context;
 use crate::io::{ExecutorEvent, Output};
-use crate::leases::NOT_LENT;
+use crate::leases::REASON_NO_LEASE;
 use crate::message::{Answer, Load, Message, Offer};
 use crate::node::Node;
 use crate::rollout::Progress;
@@ -18,7 +18,7 @@ use orbweave_scheduler::verdict::Verdict;
 use orbweave_state::membership::MemberState;
 
 impl Node {
-    /// What the agent sees of the rest of the node.
+    /// Returns the agent's view of the rest of the node.
     fn agent_view(&self) -> View<'_> {
         View {
             me: self.ctx.me,
@@ -29,89 +29,94 @@ impl Node {
             authority: &self.authority,
             members: self,
             zones: self,
-            place: self,
+            placement: self,
         }
     }
 
-    /// Has the agent do something, and does what follows from that.
+    /// Calls `act` on the agent, then queues the affected workloads and starts the requested fetches.
     pub(super) fn with_agent<T>(&mut self, act: impl FnOnce(&mut Agent, &mut Context, &Catalogue) -> T) -> T {
         let result = act(&mut self.agent, &mut self.ctx, &self.catalogue);
         let Changes { touched, fetches } = self.agent.take_changes();
         self.queue.enqueue_each(touched);
         for Fetch { hash, size, workload } in fetches {
-            let providers = self.providers(&workload);
+            let providers = self.component_sources(&workload);
             self.ctx.emit(Output::Fetch { hash, size, providers });
         }
         result
     }
 
-    /// A placer offers slots, which may be this node itself.
+    /// Handles an offer of slots from a placer, which may be this node.
     pub(crate) fn on_offer(&mut self, from: NodeId, offer: Offer) {
-        match self.agent.consider(&self.ctx, &self.agent_view(), from, &offer) {
-            Response::Answer(verdict) => self.answer(from, offer.id, &offer.workload, verdict),
-            Response::Wait => {}
-            Response::Claim(slots) => {
+        match self.agent.evaluate_offer(&self.ctx, &self.agent_view(), from, &offer) {
+            OfferDecision::Respond(verdict) => {
+                self.respond_to_offer(from, offer.id, &offer.workload, verdict)
+            }
+            OfferDecision::Wait => {}
+            OfferDecision::Claim(slots) => {
                 self.with_agent(|agent, ctx, catalogue| agent.claim(ctx, catalogue, from, &offer, slots));
             }
         }
     }
 
-    fn answer(&mut self, to: NodeId, id: u64, workload: &WorkloadName, verdict: Verdict) {
-        let Load { free, slots, .. } = self.load_now();
-        let answer = Answer { id, verdict, free, held: self.held_here(workload), load: slots };
+    fn respond_to_offer(&mut self, to: NodeId, id: u64, workload: &WorkloadName, verdict: Verdict) {
+        let Load { free, slots, .. } = self.current_load();
+        let response = Answer { id, verdict, free, held: self.local_slot_count(workload), load: slots };
         if to == self.ctx.me {
-            self.on_answer(to, &answer);
+            self.on_offer_response(to, &response);
         } else {
-            self.ctx.emit(Output::Datagram { to, bytes: Message::Answer(answer).encode() });
+            self.ctx.emit(Output::Datagram { to, bytes: Message::Answer(response).encode() });
         }
     }
 
-    /// The claim is durable: the placer is told, unless the slot was given up meanwhile.
+    /// Confirms an offer to the placer once the claim is durable, unless the slot has been released in the
+    /// meantime.
     pub(super) fn accept_offer(&mut self, to: NodeId, offer: u64, key: &(WorkloadName, u32)) {
         if self.agent.holds(key) {
-            self.answer(to, offer, &key.0, Verdict::Fits);
+            self.respond_to_offer(to, offer, &key.0, Verdict::Fits);
         }
     }
 
-    /// Brings what this node holds of a workload in line with what is wanted, one slot after the other: what
-    /// becomes of one may depend on those before it.
-    pub(crate) fn review_slots(&mut self, name: &WorkloadName) {
+    /// Reconciles this node's slots of a workload with the desired state. Slots are handled in order, because
+    /// the decision for one may depend on the earlier ones.
+    pub(crate) fn reconcile_slots(&mut self, name: &WorkloadName) {
         let rollout = self.agent.read_rollout(&self.agent_view(), name);
-        self.with_agent(|agent, ctx, catalogue| agent.follow_rollout(ctx, catalogue, name, rollout));
+        self.with_agent(|agent, ctx, catalogue| agent.update_rollout(ctx, catalogue, name, rollout));
         let review = self.agent.review(&self.agent_view(), name);
         for slot in &review.slots {
             let key = (name.clone(), *slot);
-            let fate = match self.agent.fate(&self.agent_view(), &key, &review) {
-                Fate::Runs | Fate::GoesOn if !self.may_run(&key) => Fate::Waits(NOT_LENT),
-                fate => fate,
+            let decision = match self.agent.decide_action(&self.agent_view(), &key, &review) {
+                SlotAction::Run | SlotAction::KeepUntilReplaced if !self.may_run(&key) => {
+                    SlotAction::Suspend(REASON_NO_LEASE)
+                }
+                decision => decision,
             };
-            self.with_agent(|agent, ctx, catalogue| agent.apply(ctx, catalogue, &key, fate));
+            self.with_agent(|agent, ctx, catalogue| agent.apply(ctx, catalogue, &key, decision));
         }
     }
 
-    /// Prepares the component of a workload for which this node stands by.
-    pub(crate) fn review_standby(&mut self, name: &WorkloadName) {
+    /// Prepares a workload's component if this node is a standby for it.
+    pub(crate) fn prepare_standby(&mut self, name: &WorkloadName) {
         if let Some(release) = self.agent.release_to_prepare(&self.agent_view(), name) {
             self.with_agent(|agent, ctx, _| agent.prepare(ctx, name, release));
         }
     }
 
-    /// Whether the components are here of which instances of a workload start now, the newest first. What is not
-    /// here is fetched for other nodes.
+    /// Fetches, on behalf of other nodes, the components from which a workload's instances currently start.
+    /// Returns whether each is already stored locally, newest first.
     pub(crate) fn prefetch(&mut self, name: &WorkloadName) -> Vec<bool> {
         self.with_agent(|agent, _, catalogue| agent.prefetch(catalogue, name))
     }
 
-    /// A blob is here, or could not be fetched: a component, or data of a job.
+    /// Handles the result of fetching a blob, which is a component or a job's data.
     pub(super) fn on_blob(&mut self, hash: Hash, outcome: &Result<(), String>) {
-        let is_here = outcome.is_ok();
-        if self.with_agent(|agent, ctx, catalogue| agent.on_prefetched(ctx, catalogue, hash, is_here)) {
+        let is_fetched = outcome.is_ok();
+        if self.with_agent(|agent, ctx, catalogue| agent.on_prefetched(ctx, catalogue, hash, is_fetched)) {
             self.with_zones(|zones, _, view| zones.on_component(view, hash));
         }
         self.on_job_blob(hash, outcome);
         let has_contact = self.has_contact();
         self.with_agent(|agent, ctx, catalogue| {
-            agent.on_component(ctx, catalogue, hash, outcome, has_contact);
+            agent.on_component_fetched(ctx, catalogue, hash, outcome, has_contact);
         });
     }
 
@@ -122,12 +127,12 @@ impl Node {
         });
     }
 
-    /// Whether this node can ask others for anything: one on scheduled links cannot while it is dark.
+    /// Returns whether this node can reach other nodes. A node on scheduled links cannot while it is dark.
     fn has_contact(&self) -> bool {
-        !self.is_intermittent() || self.links.is_attached()
+        !self.is_on_scheduled_links() || self.links.is_attached()
     }
 
-    /// Ends slots that have drained, and starts again what failed a while ago.
+    /// Releases slots that have finished draining, and restarts failed instances whose backoff has elapsed.
     pub(super) fn advance_slots(&mut self) {
         let now = self.ctx.now.mono;
         let Some(due) = self.agent.due_slots(now) else { return };
@@ -139,14 +144,16 @@ impl Node {
 
     /// Signs and stages the claims that are due.
     pub(super) fn publish_claims(&mut self) {
-        for (name, PendingClaim { after, contradicts, .. }) in self.agent.take_due_claims(self.ctx.now.mono) {
+        for (name, PendingClaim { after_commit: after, is_correction: contradicts, .. }) in
+            self.agent.take_due_claims(self.ctx.now.mono)
+        {
             let claim = self.agent.claim_of(&name);
             self.stage_claim(&name, &claim, after, contradicts);
         }
     }
 
-    /// Whom to ask for a workload's component, the likeliest first.
-    fn providers(&self, name: &WorkloadName) -> Vec<NodeId> {
+    /// Returns the nodes from which to fetch a workload's component, most likely source first.
+    fn component_sources(&self, name: &WorkloadName) -> Vec<NodeId> {
         let origin = self.catalogue.workloads().get(name).and_then(|d| d.spec.origin);
         let holders = self.catalogue.claims().get(name).into_iter().flatten();
         let running = holders.filter(|(_, c)| c.ranges.iter().any(|r| r.phase == Phase::Running));
@@ -156,73 +163,75 @@ impl Node {
                 providers.push(node);
             }
         }
-        providers.extend(self.remote_providers(name));
+        providers.extend(self.remote_component_sources(name));
         providers
     }
 
-    /// What is free here, and how much is held.
-    pub(crate) fn load_now(&self) -> Load {
-        let (jobs, writes) = (self.taken_beside_slots(), self.ctx.disk.writes());
+    /// Returns this node's current load: its free resources and the number of slots that it holds.
+    pub(crate) fn current_load(&self) -> Load {
+        let (jobs, writes) = (self.non_slot_usage(), self.ctx.disk.is_writable());
         Load {
-            free: self.agent.free(&self.info.capacity, jobs, writes),
+            free: self.agent.free_capacity(&self.info.capacity, jobs, writes),
             slots: self.agent.slots().len() as u32,
             coordinate: Some(self.links.coordinate()),
         }
     }
 
-    /// Slots of a workload that are assigned to this node, those included whose claim is not durable yet.
-    pub(crate) fn held_here(&self, name: &WorkloadName) -> u32 {
-        self.agent.held(name)
+    /// Returns the number of a workload's slots on this node, including those whose claim is not durable yet.
+    pub(crate) fn local_slot_count(&self, name: &WorkloadName) -> u32 {
+        self.agent.held_count(name)
     }
 
-    /// The claims on a slot of holders that are there.
+    /// Returns the claims on a slot by holders that are present.
     pub(crate) fn holdings(&self, name: &WorkloadName, slot: u32) -> Vec<Holding> {
         self.agent.holdings(&self.agent_view(), name, slot)
     }
 
-    /// Whether the slot of this holder should be elsewhere.
-    pub(crate) fn yields(&self, name: &WorkloadName, slot: u32, holder: NodeId) -> bool {
+    /// Returns whether a holder should yield a slot to another node.
+    pub(crate) fn should_yield(&self, name: &WorkloadName, slot: u32, holder: NodeId) -> bool {
         self.agent.yields(&self.agent_view(), name, slot, holder)
     }
 
-    /// Splits some slots of this holder into those that should be elsewhere (`true`) and those that may stay.
-    pub(crate) fn yielding<'a>(
+    /// Splits a holder's slots into ranges that it should yield (`true`) and ranges that it may keep
+    /// (`false`).
+    pub(crate) fn split_by_yield<'a>(
         &'a self,
         name: &'a WorkloadName,
         holder: NodeId,
         slots: SlotRange,
     ) -> impl Iterator<Item = (SlotRange, bool)> + 'a {
-        let parts = self.agent_view().alike(name, slots);
-        parts.map(move |part| (part, self.yields(name, part.start, holder)))
+        let parts = self.agent_view().yield_groups(name, slots);
+        parts.map(move |part| (part, self.should_yield(name, part.start, holder)))
     }
 
-    /// Why the slot of this holder should be elsewhere.
-    pub(crate) fn why_it_yields(&self, name: &WorkloadName, slot: u32, holder: NodeId) -> Option<String> {
-        self.agent.why_it_yields(&self.agent_view(), name, slot, holder)
+    /// Returns the reason a holder should yield a slot, if it should.
+    pub(crate) fn yield_reason(&self, name: &WorkloadName, slot: u32, holder: NodeId) -> Option<String> {
+        self.agent.yield_reason(&self.agent_view(), name, slot, holder)
     }
 
-    /// The same under a specification that may not hold yet.
-    pub(crate) fn why_it_would_yield(
+    /// Returns the reason a holder would have to yield a slot under `spec`, which may not be in effect yet.
+    pub(crate) fn yield_reason_under(
         &self,
         name: &WorkloadName,
         slot: u32,
         holder: NodeId,
         spec: &WorkloadSpec,
     ) -> Option<String> {
-        self.agent.why_it_would_yield(&self.agent_view(), name, slot, holder, spec)
+        self.agent.yield_reason_under(&self.agent_view(), name, slot, holder, spec)
     }
 
-    /// The nodes that have the component of a workload ready for a failover.
+    /// Returns the nodes that have a workload's component ready for a failover.
     pub(crate) fn standbys(&self, name: &WorkloadName) -> Vec<NodeId> {
         self.agent_view().standbys(name)
     }
 
-    /// Why the release that a slot would run is refused here, if it is.
-    pub(crate) fn refusal_of(&self, name: &WorkloadName, slot: u32) -> Option<&String> {
-        self.agent.wanted(&self.catalogue, name, slot)?.release.as_ref().err()
+    /// Returns the reason this node rejects the release that a slot would run, if it does.
+    pub(crate) fn release_rejection(&self, name: &WorkloadName, slot: u32) -> Option<&String> {
+        self.agent.desired_revision(&self.catalogue, name, slot)?.release.as_ref().err()
     }
 
-    /// How far the rollout of a workload is. `None` where there is nothing to go back to.
+    /// Returns the progress of a workload's rollout, or `None` if there is no previous revision to roll back
+    /// to.
     pub fn progress(&self, name: &WorkloadName) -> Option<Progress> {
         self.agent.progress(&self.agent_view(), name)
     }
@@ -241,12 +250,12 @@ impl Members for Node {
         self.partition.is_new(node)
     }
 
-    fn counts(&self, node: NodeId) -> bool {
+    fn claims_count(&self, node: NodeId) -> bool {
         Node::counts(self, node)
     }
 
     fn serves(&self, name: &WorkloadName, holder: NodeId) -> bool {
-        Node::serves(self, name, holder)
+        Node::is_serving(self, name, holder)
     }
 
     fn is_cut_off_from(&self, name: &WorkloadName) -> bool {
@@ -263,36 +272,36 @@ impl Zones for Node {
         Node::assignment(self, name, slot)
     }
 
-    fn who_runs_elsewhere(&self, name: &WorkloadName, slot: u32) -> Option<String> {
-        Node::who_runs_elsewhere(self, name, slot)
+    fn describe_remote_holder(&self, name: &WorkloadName, slot: u32) -> Option<String> {
+        Node::describe_remote_runner(self, name, slot)
     }
 
-    fn held_elsewhere(&self, name: &WorkloadName) -> Vec<(NodeId, &Claim)> {
-        let allotted = self.zones.allotted_elsewhere(name);
+    fn remote_claims(&self, name: &WorkloadName) -> Vec<(NodeId, &Claim)> {
+        let allotted = self.zones.remote_records(name);
         allotted.map(|(leader, allotment)| (leader, &allotment.claim)).collect()
     }
 
-    fn all_run_here(&self, name: &WorkloadName) -> bool {
-        let running = self.claimed(name, |phase| phase == Phase::Running).map(|(_, slots)| slots);
-        self.assigned(name, true).next().is_some()
-            && self.zones.others_here(&self.catalogue, name, running).next().is_none()
+    fn all_local_slots_running(&self, name: &WorkloadName) -> bool {
+        let running = self.claimed_slots(name, |phase| phase == Phase::Running).map(|(_, slots)| slots);
+        self.assigned_slots(name, true).next().is_some()
+            && self.zones.local_slots_except(&self.catalogue, name, running).next().is_none()
     }
 
-    fn have_room_elsewhere(&self, spec: &WorkloadSpec) -> bool {
-        self.zones_with_room(spec).is_some()
+    fn has_remote_capacity(&self, spec: &WorkloadSpec) -> bool {
+        self.describe_zones_with_capacity(spec).is_some()
     }
 }
 
-impl Place for Node {
-    fn judge(&self, name: &WorkloadName, slot: u32) -> Verdict {
-        self.placer.judge_this_node(&self.placer_view(), name, slot)
+impl LocalPlacement for Node {
+    fn evaluate(&self, name: &WorkloadName, slot: u32) -> Verdict {
+        self.placer.evaluate_local_node(&self.placer_view(), name, slot)
     }
 
-    fn taken_by_jobs(&self) -> Resources {
-        self.taken_beside_slots()
+    fn used_by_jobs(&self) -> Resources {
+        self.non_slot_usage()
     }
 
-    fn relieves(&self, holder: NodeId) -> bool {
-        self.placer_view().may_relieve(holder)
+    fn may_relieve(&self, holder: NodeId) -> bool {
+        self.placer_view().may_take_over_from(holder)
     }
 }

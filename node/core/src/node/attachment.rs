@@ -1,7 +1,7 @@
-//! This node on scheduled links: at each contact it publishes that it is alive and exchanges the records that
-//! concern it with one of its hosts. Between contacts it sends nothing.
+//! Record exchange for nodes on scheduled links. At each contact such a node publishes that it is alive and
+//! exchanges the records that concern it with one of its hosts. Between contacts it sends nothing.
 //!
-//! And a host's side of it: which records concern such a node.
+//! This module also implements the host's side: selecting the records that concern such a node.
 
 use crate::io::SyncId;
 use crate::node::Node;
@@ -11,99 +11,101 @@ use orbweave_state::store::index::Key;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// Between two looks of a node on scheduled links, while nothing happens.
+/// Tick interval of a node on scheduled links.
 pub(super) const TICK: Duration = Duration::from_secs(15);
-/// From the beginning of a contact, or from news, to the exchange.
-const SOON: Duration = Duration::from_millis(500);
-/// An exchange that did not succeed is tried again after this, with the next host.
-const AGAIN: Duration = Duration::from_secs(10);
-/// Never: while there is nothing to exchange, or nobody to exchange it with.
+/// Delay from the start of a contact, or from a new record, to the exchange.
+const EXCHANGE_DELAY: Duration = Duration::from_millis(500);
+/// Delay before a failed exchange is retried with the next host.
+const EXCHANGE_RETRY_DELAY: Duration = Duration::from_secs(10);
+/// Sentinel time used while there is nothing to exchange, or no host to exchange it with.
 const NEVER: Mono = Mono(u64::MAX);
 
 impl Node {
-    /// A link to a host is up. Whether this node is to introduce itself.
-    pub(super) fn host_up(&mut self, host: NodeId) -> bool {
+    /// Handles a new link to a host. Returns whether this node must send its node record to the host.
+    pub(super) fn on_host_up(&mut self, host: NodeId) -> bool {
         if self.links.attach(host) {
-            self.exchange_soon();
-            return !self.publish_that_it_lives();
+            self.schedule_exchange();
+            return !self.publish_liveness_if_due();
         }
         true
     }
 
-    /// A link to a host is down.
-    pub(super) fn host_down(&mut self, host: NodeId) {
+    /// Handles the loss of the link to a host.
+    pub(super) fn on_host_down(&mut self, host: NodeId) {
         self.links.detach(host);
         if !self.links.is_attached() {
-            self.sync.set_next(NEVER);
+            self.sync.set_next_reconciliation(NEVER);
         }
     }
 
-    /// Publishes anew that this node lives, where that is due and somebody hears it. Whether it is due.
-    pub(crate) fn publish_that_it_lives(&mut self) -> bool {
-        let is_due = self.links.owes_news(self.ctx.wall());
+    /// Republishes this node's record if a liveness update is due and a host is attached. Returns whether the
+    /// update was due.
+    pub(crate) fn publish_liveness_if_due(&mut self) -> bool {
+        let is_due = self.links.is_liveness_update_due(self.ctx.wall());
         if is_due && self.links.is_attached() {
             self.publish_node_record();
         }
         is_due
     }
 
-    /// Something is to be exchanged: at once in a contact, else at the next.
-    pub(crate) fn exchange_soon(&mut self) {
+    /// Schedules a record exchange: promptly during a contact, and otherwise at the next contact.
+    pub(crate) fn schedule_exchange(&mut self) {
         self.links.set_exchange_due(true);
         if self.links.is_attached() {
-            self.sync.hurry(self.ctx.now.mono + SOON);
+            self.sync.reconcile_no_later_than(self.ctx.now.mono + EXCHANGE_DELAY);
         }
     }
 
-    /// Exchanges with one host after the other, until one has it.
+    /// Starts a record exchange if one is due, trying the hosts in rotation until an exchange succeeds.
     pub(super) fn exchange_if_due(&mut self) {
-        if self.ctx.now.mono < self.sync.next() {
+        if self.ctx.now.mono < self.sync.next_reconciliation() {
             return;
         }
-        self.sync.set_next(NEVER);
+        self.sync.set_next_reconciliation(NEVER);
         let Some((host, is_first)) = self.links.next_host() else { return };
-        self.sync.set_next(self.ctx.now.mono + AGAIN);
-        if self.sync.has_own() {
+        self.sync.set_next_reconciliation(self.ctx.now.mono + EXCHANGE_RETRY_DELAY);
+        if self.sync.has_outbound_session() {
             return;
         }
-        // News from now on are the next exchange's.
+        // Records written from now on belong to the next exchange.
         self.links.set_exchange_due(self.records.is_writing());
         if !is_first {
-            // The introduction may have been lost.
-            self.introduce_to(host);
+            // The host may not have received this node's record.
+            self.send_node_record(host);
         }
-        self.with_sync(|sync, ctx, view| sync.begin_narrow(ctx, view, host));
+        self.with_sync(|sync, ctx, view| sync.start_filtered(ctx, view, host));
     }
 
-    /// An exchange of ours ended, in order or not.
-    pub(super) fn exchanged(&mut self, id: SyncId, in_order: bool) {
-        if !self.is_intermittent() || !id.ours {
+    /// Handles the end of an exchange that this node started, and schedules a retry if it failed.
+    pub(super) fn on_exchange_finished(&mut self, id: SyncId, succeeded: bool) {
+        if !self.is_on_scheduled_links() || !id.ours {
             return;
         }
-        if !in_order {
+        if !succeeded {
             self.links.set_exchange_due(true);
         } else if !self.links.is_exchange_due() {
-            self.sync.set_next(NEVER);
+            self.sync.set_next_reconciliation(NEVER);
         }
     }
 
-    /// What concerns a node on scheduled links: trust, its own records, the workloads that
-    /// it holds or is offered, and who else claims the same slots. Quotas are not among it: what it
-    /// runs beyond a lowered one goes on.
-    pub(crate) fn concerns_of(&self, peer: NodeId) -> Vec<Key> {
+    /// Returns the keys of the records that concern a node on scheduled links: trust documents, its own
+    /// records, the workloads that it holds or is offered, and conflicting claims.
+    ///
+    /// Quotas are not included, so the node's replicas keep running if a quota is lowered.
+    pub(crate) fn records_relevant_to(&self, peer: NodeId) -> Vec<Key> {
         let claimed = self.catalogue.claimed_by(peer).iter();
-        // Anybody may claim names that do not exist.
+        // Any member can claim slots of workloads that do not exist.
         let mut names: BTreeSet<&WorkloadName> =
             claimed.filter(|name| self.catalogue.workloads().contains_key(*name)).collect();
         names.extend(self.placer.workloads_offered_to(peer));
         let key = peer.to_string();
-        let of =
+        let record_id =
             |kind, key: &str, author: NodeId| RecordId { kind, key: key.to_owned(), author: author.into() };
         let store = self.records.store();
         let mut records: Vec<&Record> = store.of_kind(RecordKind::TRUST).collect();
         records.extend(store.rivals(RecordKind::CERTIFICATE, &key));
         records.extend(store.rivals(RecordKind::CORDON, &key));
-        records.extend(store.get(&of(RecordKind::NODE, &key, peer)));
+        records.extend(store.get(&record_id(RecordKind::NODE, &key, peer)));
         records.extend(store.of_kind(RecordKind::SUMMARY));
         for name in names {
             records.extend(store.rivals(RecordKind::WORKLOAD, name.as_str()));
@@ -112,11 +114,11 @@ impl Node {
             let Some(own) = self.catalogue.claims().get(name).and_then(|claims| claims.get(&peer)) else {
                 continue;
             };
-            records.extend(store.get(&of(RecordKind::CLAIM, name.as_str(), peer)));
-            let rivals = claims.filter(|(holder, claim)| **holder != peer && claim.overlaps(own));
-            for (holder, _) in rivals.filter(|(holder, _)| self.counts(**holder)) {
-                records.extend(store.get(&of(RecordKind::NODE, &holder.to_string(), *holder)));
-                records.extend(store.get(&of(RecordKind::CLAIM, name.as_str(), *holder)));
+            records.extend(store.get(&record_id(RecordKind::CLAIM, name.as_str(), peer)));
+            let conflicting = claims.filter(|(holder, claim)| **holder != peer && claim.overlaps(own));
+            for (holder, _) in conflicting.filter(|(holder, _)| self.counts(**holder)) {
+                records.extend(store.get(&record_id(RecordKind::NODE, &holder.to_string(), *holder)));
+                records.extend(store.get(&record_id(RecordKind::CLAIM, name.as_str(), *holder)));
             }
         }
         records.into_iter().map(|r| Key { wall: r.hlc().wall, digest: r.digest() }).collect()

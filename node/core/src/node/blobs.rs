@@ -15,7 +15,7 @@ const COPIES: usize = 3;
 const RANKING_SLOT: u32 = u32::MAX;
 
 impl Node {
-    /// The blobs that a workload, its previous revision or a job on this node refers to.
+    /// Returns the blobs that a workload, its previous revision or a job on this node refers to.
     #[doc(hidden)]
     pub fn live_blobs(&self) -> BTreeSet<Hash> {
         // The agent assumes that these stay once they are fetched.
@@ -28,7 +28,8 @@ impl Node {
         live
     }
 
-    /// The components and sizes of releases that are expired or revoked. An operator can sign them again.
+    /// Returns the components and sizes of a workload's expired or revoked releases. An operator can sign
+    /// them again.
     fn refused_components(&self, desired: &Desired) -> Vec<(Hash, u64)> {
         let before_stop = desired.release.is_err().then(|| desired.spec.before_stop());
         let current = before_stop.as_ref().map(|spec| &spec.as_ref().unwrap_or(&*desired.spec).release[..]);
@@ -39,8 +40,9 @@ impl Node {
         current.into_iter().chain(previous).filter_map(read).map(|read| (read.blake3, read.size)).collect()
     }
 
-    /// The components that this node stores for its zone, with their sizes. They outlive the node that received the
-    /// deploy. Rendezvous hashing picks the nodes among those that are alive, on land and not drained.
+    /// Returns the components that this node stores for its zone, with their sizes, so that they outlive the
+    /// node that received the deploy. Rendezvous hashing picks the storing nodes among the live ground nodes
+    /// that are not drained.
     #[doc(hidden)]
     pub fn spare_components(&self) -> BTreeMap<Hash, u64> {
         let me = self.ctx.me;
@@ -62,7 +64,7 @@ impl Node {
         spares
     }
 
-    /// The linked members of this zone, from which a spare component can be fetched.
+    /// Returns the linked members of this zone, from which a spare component can be fetched.
     #[doc(hidden)]
     pub fn spare_providers(&self) -> Vec<NodeId> {
         self.links.linked().filter(|node| self.counts(*node)).collect()

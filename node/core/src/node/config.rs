@@ -1,6 +1,6 @@
-//! What a node is made of, and what its disk gives back.
+//! The configuration and persisted state from which a node is created.
 
-use crate::leases::Loss;
+use crate::leases::StateLoss;
 use crate::link_plan::LinkPlan;
 use minicbor::bytes::ByteVec;
 use minicbor::{Decode, Encode};
@@ -13,46 +13,46 @@ use orbweave_trust::{CertificateError, GenesisError, SecretKey};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-/// What a node is made of.
+/// The configuration of a node.
 pub struct NodeConfig {
-    /// Its one key.
+    /// The node's secret key.
     pub key: SecretKey,
-    /// The genesis document's envelope.
+    /// The signed genesis document.
     pub genesis: Vec<u8>,
-    /// Its certificate's envelope.
+    /// The node's signed certificate.
     pub certificate: Vec<u8>,
-    /// An admission key, on a node that lets others in and renews their certificates.
+    /// The admission key, if this node admits other nodes and renews their certificates.
     pub admission: Option<SecretKey>,
-    /// All randomness comes from here.
+    /// The seed for all of the node's randomness.
     pub seed: [u8; 32],
-    /// Its failure domain.
+    /// The node's zone, which is its failure domain.
     pub zone: String,
-    /// Its labels.
+    /// The node's labels.
     pub labels: Labels,
-    /// What it has.
+    /// The node's total resources.
     pub capacity: Resources,
-    /// Where it can be reached.
+    /// The addresses at which the node can be reached.
     pub addresses: Vec<SocketAddr>,
-    /// Interfaces, or packages of them, that it grants no guest.
+    /// The interfaces or interface packages that the node denies to all guests.
     pub denies: Vec<String>,
-    /// Its orbit, table of passes, or place on the ground.
+    /// The node's orbit, table of passes, or location on the ground.
     pub plan: Option<LinkPlan>,
-    /// The version of the program.
+    /// The software version.
     pub version: String,
-    /// The version of the wire that it speaks.
+    /// The wire protocol version that the node uses.
     pub speaks: WireVersion,
-    /// Whether gossip carries what is new; if not, reconciliation does all.
+    /// Whether new records are spread by gossip. If not, they spread only by reconciliation.
     pub gossip: bool,
-    /// How membership is timed.
+    /// The timing parameters of the membership protocol.
     pub timing: Timing,
-    /// Checks signatures and opens records; a simulator may remember its results.
+    /// Verifies signatures and opens records. A simulator may cache the results.
     pub check: Arc<dyn Opener + Send + Sync>,
 }
 
-/// What the disk gave back.
+/// The persisted state of a node, as read from disk.
 #[derive(Debug, Clone, Default)]
 pub struct Restored {
-    /// The envelopes of all records.
+    /// All signed records.
     pub records: Vec<Vec<u8>>,
     /// The last [`Write::PutSelf`](crate::io::Write::PutSelf).
     pub own: Option<Vec<u8>>,
@@ -62,45 +62,46 @@ pub struct Restored {
     pub entries: Vec<Vec<u8>>,
 }
 
-/// Why a node cannot be made. Nothing was changed.
+/// The reason a node could not be created. Nothing was modified.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// The genesis document is no good.
+    /// The genesis document is invalid.
     #[error("the genesis document cannot be used: {0}")]
     Genesis(#[from] GenesisError),
-    /// The certificate is no good.
+    /// The certificate is invalid.
     #[error("this node's certificate cannot be used: {0}")]
     Certificate(#[from] CertificateError),
-    /// The certificate names another key.
-    #[error("the certificate is for node {0}, and the key in this directory is another")]
+    /// The certificate was issued for a different key.
+    #[error("the certificate is for node {0}, which does not match the key in this directory")]
     OtherNode(NodeId),
-    /// The contact plan is no good.
-    #[error("this node's orbit or place cannot be used: {0}")]
+    /// The contact plan is invalid.
+    #[error("this node's orbit or location cannot be used: {0}")]
     Plan(String),
-    /// What the store holds of the node itself is no good.
+    /// The node's own entry in its database cannot be decoded.
     #[error(
-        "the store's own entry cannot be read: {0}; the store was written by another program or is damaged"
+        "cannot read this node's own entry in its database: {0}; the database was written by another \
+         program or is damaged"
     )]
     Own(WireError),
 }
 
-/// What a node must know of itself after a restart.
+/// The node's own state that must survive a restart.
 #[derive(Debug, Clone, Default, Encode, Decode)]
 #[cbor(map)]
-pub(crate) struct Own {
+pub(crate) struct PersistedNodeState {
     #[n(0)]
     pub generation: u64,
     #[n(1)]
     pub hlc: Hlc,
     #[n(2)]
     pub instances: u64,
-    /// All of the guard against rollback, in stores of before it had entries of its own.
+    /// The whole rollback guard, in older databases that have no separate entries for it.
     #[n(3)]
     pub guard: Option<ByteVec>,
-    /// What it forgot as a voter.
+    /// The state that this node lost as a voter, if any.
     #[n(4)]
-    pub loss: Option<Loss>,
-    /// The last lives of the node, by number.
+    pub loss: Option<StateLoss>,
+    /// The numbers of the node's most recent incarnations.
     #[n(5)]
-    pub lives: Option<Vec<u64>>,
+    pub incarnations: Option<Vec<u64>>,
 }

@@ -1,4 +1,4 @@
-//! Who holds slots, by the claims that count.
+//! Determines the holders of slots from the claims that count.
 
 use crate::cordon::Service;
 use crate::migration::Writers;
@@ -7,18 +7,19 @@ use orbweave_model::{NodeId, SlotRange, WorkloadName};
 use orbweave_scheduler::rivals::Phase;
 
 impl Node {
-    /// Whether what a node claims counts: it is this one, or a member that is not down. While nodes
-    /// disagree on that, a slot may be claimed and released by turns.
+    /// Returns whether a node's claims count: it is this node, or a member that is not down. While nodes
+    /// disagree on this, a slot may be claimed and released repeatedly.
     pub fn counts(&self, node: NodeId) -> bool {
-        let alive = || self.intermittent_counts(node).unwrap_or_else(|| self.membership.is_alive(node));
+        let alive = || self.scheduled_claims_count(node).unwrap_or_else(|| self.membership.is_alive(node));
         node == self.ctx.me || (self.nodes.contains_key(&node) && alive())
     }
 
-    /// Who may be writing to a workload's stores. A node that is down may only be cut off, until an operator drains it.
+    /// Returns the nodes and zones that may be writing to a workload's stores. A node that is down may only
+    /// be partitioned, so it is included until an operator drains it.
     pub fn writers(&self, name: &WorkloadName) -> Writers {
         let claims = self.catalogue.claims().get(name).into_iter().flatten();
         let holders = claims.filter(|(_, claim)| !claim.ranges.is_empty()).map(|(holder, _)| *holder);
-        // Beyond a partition any node that fits may have taken the slots over.
+        // On the other side of a partition, any eligible node may have taken over the slots.
         let requires = self.catalogue.workloads().get(name).map(|desired| &desired.spec.requires);
         let fits =
             |node: &NodeId| requires.is_some_and(|requires| requires.matches(&self.nodes[node].labels));
@@ -27,20 +28,21 @@ impl Node {
             holders.filter(|holder| self.counts(*holder) || self.service(*holder) != Service::Drained);
         Writers {
             nodes: holders.map(|holder| (holder, self.name(holder))).collect(),
-            zones: self.zones.holding(name).into_iter().map(str::to_owned).collect(),
+            zones: self.zones.zones_holding(name).into_iter().map(str::to_owned).collect(),
         }
     }
 
-    /// The slots of a workload in such a phase, each with the holder that keeps it.
-    pub(crate) fn claimed<'a>(
+    /// Returns the claimed slots of a workload whose phase satisfies `matches_phase`, with the holders that
+    /// retain them.
+    pub(crate) fn claimed_slots<'a>(
         &'a self,
         name: &'a WorkloadName,
-        is_in: impl Fn(Phase) -> bool + Copy + 'a,
+        matches_phase: impl Fn(Phase) -> bool + Copy + 'a,
     ) -> impl Iterator<Item = (NodeId, SlotRange)> + 'a {
         let claims = self.catalogue.claims().get(name).into_iter().flatten();
-        let claims = claims.filter(|(holder, _)| self.keeps(name, **holder));
+        let claims = claims.filter(|(holder, _)| self.retains_slots(name, **holder));
         claims.flat_map(move |(holder, claim)| {
-            let ranges = claim.ranges.iter().filter(move |range| is_in(range.phase));
+            let ranges = claim.ranges.iter().filter(move |range| matches_phase(range.phase));
             ranges.map(move |range| (*holder, range.slots))
         })
     }

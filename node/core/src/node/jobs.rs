@@ -1,4 +1,4 @@
-//! Jobs and the worker: which message is for which, and what both see of the rest of the node.
+//! Connects the job coordinator and the worker to the rest of the node, and dispatches job messages to them.
 
 use crate::agent::Agent;
 use crate::catalogue::Catalogue;
@@ -7,7 +7,7 @@ use crate::cordon::Service;
 use crate::job::message::JobMessage;
 use crate::job::outcome::JobReport;
 use crate::jobs::Jobs;
-use crate::jobs::view::{Others, View};
+use crate::jobs::view::{MeshQueries, View};
 use crate::links::Links;
 use crate::node::Node;
 use crate::node::links::{load_of, name_of};
@@ -21,28 +21,28 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 impl Node {
-    /// Has jobs do something, with a view of the rest of the node.
+    /// Calls `act` on the job coordinator, with a view of the rest of the node.
     pub(crate) fn with_jobs<T>(&mut self, act: impl FnOnce(&mut Jobs, &mut Context, &View<'_>) -> T) -> T {
-        let (jobs, worker, ctx, rest) = self.split_for_jobs();
-        let rest = Rest { worker: Some(worker), ..rest };
-        act(jobs, ctx, &rest.view())
+        let (jobs, worker, ctx, refs) = self.split_for_jobs();
+        let refs = NodeRefs { worker: Some(worker), ..refs };
+        act(jobs, ctx, &refs.view())
     }
 
-    /// The same for the worker.
+    /// Calls `act` on the worker, with a view of the rest of the node.
     pub(crate) fn with_worker<T>(
         &mut self,
         act: impl FnOnce(&mut Worker, &mut Context, &View<'_>) -> T,
     ) -> T {
-        let (_, worker, ctx, rest) = self.split_for_jobs();
-        act(worker, ctx, &rest.view())
+        let (_, worker, ctx, refs) = self.split_for_jobs();
+        act(worker, ctx, &refs.view())
     }
 
-    fn split_for_jobs(&mut self) -> (&mut Jobs, &mut Worker, &mut Context, Rest<'_>) {
-        let rest = Rest {
+    fn split_for_jobs(&mut self) -> (&mut Jobs, &mut Worker, &mut Context, NodeRefs<'_>) {
+        let refs = NodeRefs {
             now: self.ctx.now.mono,
-            writes: self.ctx.disk.writes(),
+            is_disk_writable: self.ctx.disk.is_writable(),
             is_leaving: self.leaving,
-            lost_at: self.leases.lost_at(),
+            state_lost_at: self.leases.lost_at(),
             info: &self.info,
             authority: &self.authority,
             nodes: &self.nodes,
@@ -54,66 +54,67 @@ impl Node {
             zones: &self.zones,
             worker: None,
         };
-        (&mut self.jobs, &mut self.worker, &mut self.ctx, rest)
+        (&mut self.jobs, &mut self.worker, &mut self.ctx, refs)
     }
 
     pub(crate) fn on_job_message(&mut self, from: NodeId, message: JobMessage) {
         match message {
-            JobMessage::Forgot => self.remind_of_jobs(from),
+            JobMessage::Forgot => self.resend_job_tickets(from),
             JobMessage::Run(job, batch, ticket, input) => self.with_worker(|worker, ctx, view| {
                 worker.on_run(ctx, view, from, (job, batch), ticket, input);
             }),
             JobMessage::Over(job, batch) => {
-                self.with_worker(|worker, ctx, view| worker.on_batch_over(ctx, view, from, job, batch));
+                self.with_worker(|worker, ctx, view| worker.on_batch_concluded(ctx, view, from, job, batch));
             }
             JobMessage::Ran(job, batch, ran) => {
-                let (is_steward, key) = (self.jobs.stewards(&job), (job, batch));
+                let (is_coordinator, key) = (self.jobs.coordinates(&job), (job, batch));
                 let was_forwarded = self.with_worker(|worker, ctx, view| {
-                    worker.on_answer(ctx, view, from, &key, &ran, is_steward)
+                    worker.on_response(ctx, view, from, &key, &ran, is_coordinator)
                 });
                 if !was_forwarded {
-                    self.with_jobs(|jobs, ctx, view| jobs.on_ran(ctx, view, from, key, ran));
+                    self.with_jobs(|jobs, ctx, view| jobs.on_worker_response(ctx, view, from, key, ran));
                 }
             }
             message => self.with_jobs(|jobs, ctx, view| jobs.handle_message(ctx, view, from, message)),
         }
     }
 
-    /// A peer forgot which jobs it looks after.
-    fn remind_of_jobs(&mut self, from: NodeId) {
+    /// Resends the tickets of shared jobs to a peer that lost its record of the jobs that it coordinates.
+    fn resend_job_tickets(&mut self, from: NodeId) {
         for ticket in self.jobs.tickets_shared_with(from) {
-            // A peer that asks again and again is served at a bounded rate.
-            if !self.sync.allow(&self.ctx, from, ticket.len()) {
+            // Rate-limit peers that repeat the request.
+            if !self.sync.charge_peer(&self.ctx, from, ticket.len()) {
                 return;
             }
             self.ctx.send(from, JobMessage::Held(ticket));
         }
     }
 
-    /// A blob is here, or could not be had.
+    /// Passes the result of a blob fetch to the worker and the job coordinator.
     pub(crate) fn on_job_blob(&mut self, hash: Hash, outcome: &Result<(), String>) {
         self.with_worker(|worker, ctx, view| worker.on_blob(ctx, view, hash, outcome.is_ok()));
         self.with_jobs(|jobs, ctx, view| jobs.on_blob(ctx, view, hash, outcome));
     }
 
-    /// Once a second.
+    /// Runs the periodic work of the job coordinator and the worker. Called once a second.
     pub(crate) fn tick_jobs(&mut self) {
         self.with_jobs(Jobs::tick);
         self.with_worker(Worker::tick);
     }
 
-    /// What this node has on its disk of a job, or of the newest that it looks after.
+    /// Returns reports from this node's persisted state: for the job `name` or, if `None`, for the newest
+    /// jobs that this node coordinates.
     pub fn jobs(&self, name: Option<&WorkloadName>) -> Vec<JobReport> {
         self.jobs.reports(&self.ctx, name)
     }
 }
 
-struct Rest<'a> {
+struct NodeRefs<'a> {
     now: Mono,
-    /// Whether the disk takes writes.
-    writes: bool,
+    /// Whether the disk accepts writes.
+    is_disk_writable: bool,
     is_leaving: bool,
-    lost_at: Option<Wall>,
+    state_lost_at: Option<Wall>,
     info: &'a NodeInfo,
     authority: &'a Authority,
     nodes: &'a BTreeMap<NodeId, Arc<NodeInfo>>,
@@ -123,29 +124,30 @@ struct Rest<'a> {
     certificates: &'a BTreeMap<NodeId, Arc<Certificate>>,
     links: &'a Links,
     zones: &'a Zones,
-    /// Where it is not the worker that looks.
+    /// The worker, or `None` if this view is for the worker itself.
     worker: Option<&'a Worker>,
 }
 
-impl Rest<'_> {
+impl NodeRefs<'_> {
     fn view(&self) -> View<'_> {
         View {
             authority: self.authority,
             guard: self.catalogue.guard(),
             labels: &self.info.labels,
             is_leaving: self.is_leaving,
-            lost_at: self.lost_at,
+            store_lost_at: self.state_lost_at,
             nodes: self.nodes,
-            gateways: self.zones.ranks(),
+            gateways: self.zones.ranked_gateways(),
             is_gateway: self.zones.is_gateway(),
-            others: self,
+            mesh: self,
         }
     }
 }
 
-impl Others for Rest<'_> {
+impl MeshQueries for NodeRefs<'_> {
     fn state(&self, node: NodeId) -> MemberState {
-        // A job needs a link to its workers: its batches run elsewhere.
+        // A job needs a link to its workers. Treat an unreachable worker as down, so that its batches run
+        // elsewhere.
         if self.membership.is_unreachable(node) { MemberState::Down } else { self.membership.state(node) }
     }
 
@@ -153,15 +155,15 @@ impl Others for Rest<'_> {
         self.catalogue.service(node)
     }
 
-    fn free_at(&self, node: NodeId) -> Option<Resources> {
+    fn reported_free_capacity(&self, node: NodeId) -> Option<Resources> {
         load_of(self.membership, node, self.now).map(|load| load.free)
     }
 
-    fn free_here(&self, jobs: &Resources) -> Resources {
-        self.agent.free(&self.info.capacity, *jobs, self.writes)
+    fn local_free_capacity(&self, jobs: &Resources) -> Resources {
+        self.agent.free_capacity(&self.info.capacity, *jobs, self.is_disk_writable)
     }
 
-    fn outputs_here(&self) -> BTreeSet<Hash> {
+    fn local_outputs(&self) -> BTreeSet<Hash> {
         self.worker.into_iter().flat_map(Worker::outputs).collect()
     }
 
@@ -173,13 +175,13 @@ impl Others for Rest<'_> {
         self.links.is_remote(node)
     }
 
-    fn has_remote_room(&self, requires: &Selector, need: &Resources) -> bool {
-        !self.zones.with_room(&self.info.zone, requires, need).is_empty()
+    fn has_remote_capacity(&self, requires: &Selector, need: &Resources) -> bool {
+        !self.zones.zones_with_capacity(&self.info.zone, requires, need).is_empty()
     }
 
     fn remote_gateways(&self, requires: &Selector, need: &Resources) -> Vec<NodeId> {
-        let zones = self.zones.with_room(&self.info.zone, requires, need);
-        let is_there = |node: &NodeId| self.zones.zone_of(*node).is_some_and(|zone| zones.contains(zone));
-        self.links.linked_remote().filter(is_there).collect()
+        let zones = self.zones.zones_with_capacity(&self.info.zone, requires, need);
+        let is_in_zones = |node: &NodeId| self.zones.zone_of(*node).is_some_and(|zone| zones.contains(zone));
+        self.links.linked_remote().filter(is_in_zones).collect()
     }
 }

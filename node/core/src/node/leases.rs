@@ -1,13 +1,13 @@
-//! Leases, and what they see of the rest of the node.
+//! Connects leases to the rest of the node.
 
 use crate::catalogue::Catalogue;
 use crate::context::{AfterCommit, Context};
 use crate::cordon::Service;
 use crate::exclusive::Exclusive;
-use crate::leases::view::{Others, View};
-use crate::leases::{Duty, Leases, NOT_LENT, OUT_OF_REACH, VoterChangeError};
+use crate::leases::view::{LeaseQueries, View};
+use crate::leases::{Leases, REASON_NO_LEASE, REASON_VOTERS_UNREACHABLE, VoterChangeError, VoterRole};
 use crate::node::Node;
-use crate::node::voters::seen;
+use crate::node::voters::voter_records;
 use crate::node_info::NodeInfo;
 use crate::voting::{Vote, Votes};
 use orbweave_model::plant::{self, Plant};
@@ -19,13 +19,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 impl Node {
-    /// Has leases do something, with a view of the rest of the node. Votes are published, and slots that
-    /// may run are looked at.
+    /// Calls `act` on the leases, with a view of the rest of the node. Then queues the workloads that gained
+    /// a lease and publishes new votes.
     pub(crate) fn with_leases<T>(
         &mut self,
         act: impl FnOnce(&mut Leases, &mut Context, &View<'_>) -> T,
     ) -> T {
-        let rest = Rest {
+        let refs = NodeRefs {
             me: self.ctx.me,
             membership: &self.membership,
             store: self.records.store(),
@@ -36,71 +36,77 @@ impl Node {
             generation: self.info.generation,
             is_leaving: self.leaving,
             watched_since: self.partition.watched_since(),
-            others: &rest,
+            queries: &refs,
         };
         let result = act(&mut self.leases, &mut self.ctx, &view);
-        self.queue.enqueue_each(self.leases.take_gained());
+        self.queue.enqueue_each(self.leases.take_acquired());
         self.publish_drafts();
         result
     }
 
-    /// Whether a slot that this node holds may run now.
+    /// Returns whether the lease rules currently allow a slot held by this node to run.
     pub(crate) fn may_run(&mut self, key: &(WorkloadName, u32)) -> bool {
         self.with_leases(|leases, ctx, view| leases.may_run(ctx, view, key))
     }
 
-    /// Asks for what is to be lent anew, and ends what is lent no more.
+    /// Requests the leases that are due for renewal, and stops the slots whose lease has expired.
     pub(crate) fn advance_leases(&mut self) {
-        for key in self.leases.until().map(|(key, _)| key.clone()).collect::<Vec<_>>() {
-            let Some((is_over, is_due)) = self.leases.state(&self.ctx, &key) else { continue };
-            if is_over {
-                self.with_agent(|agent, ctx, _| agent.on_lease_over(ctx, &key, NOT_LENT));
-                if self.with_leases(|leases, ctx, view| leases.is_out_of_reach(ctx, view, &key)) {
+        for key in self.leases.lease_expiries().map(|(key, _)| key.clone()).collect::<Vec<_>>() {
+            let Some((is_expired, is_due)) = self.leases.lease_state(&self.ctx, &key) else { continue };
+            if is_expired {
+                self.with_agent(|agent, ctx, _| agent.on_lease_expired(ctx, &key, REASON_NO_LEASE));
+                if self.with_leases(|leases, ctx, view| leases.is_lease_unobtainable(ctx, view, &key)) {
                     self.with_agent(|agent, ctx, _| {
-                        agent.leave_to_others(ctx, &key, OUT_OF_REACH.to_owned())
+                        agent.release_and_back_off(ctx, &key, REASON_VOTERS_UNREACHABLE.to_owned())
                     });
                 }
             }
             if self.exclusive(&key.0).is_none() || !self.agent.holds(&key) {
-                self.leases.give_up(&key);
+                self.leases.drop_lease(&key);
             } else if is_due {
-                self.with_leases(|leases, ctx, view| leases.request(ctx, view, &key));
+                self.with_leases(|leases, ctx, view| leases.request_lease(ctx, view, &key));
             }
         }
     }
 
-    /// What voters say of a workload, or its specification, has changed.
-    pub(crate) fn note_voters(&mut self, name: &WorkloadName) {
-        let said = self.catalogue.workloads().get(name).and_then(|desired| {
-            let lends =
-                desired.spec.exclusive.clone().map(|voters| (voters, Duty::Lend(desired.spec.replicas)));
-            lends.or_else(|| {
+    /// Recomputes a workload's voters after its specification or its voters' records changed.
+    pub(crate) fn update_voters(&mut self, name: &WorkloadName) {
+        let specified = self.catalogue.workloads().get(name).and_then(|desired| {
+            let exclusive = desired
+                .spec
+                .exclusive
+                .clone()
+                .map(|voters| (voters, VoterRole::GrantLeases(desired.spec.replicas)));
+            exclusive.or_else(|| {
                 let stores = desired.stores.as_ref()?;
-                Some((stores.voters.clone(), Duty::Keep(stores.since)))
+                Some((stores.voters.clone(), VoterRole::HoldStores(stores.since)))
             })
         });
-        let said = said.map(|(first, duty)| {
-            let seen = seen(self.records.store(), name, matches!(duty, Duty::Keep(_)));
+        let specified = specified.map(|(first, duty)| {
+            let seen = voter_records(self.records.store(), name, matches!(duty, VoterRole::HoldStores(_)));
             (self.voters.resolve(&self.ctx, name, &seen, first), duty)
         });
-        if said.as_ref().map(|(voters, _)| voters) != self.leases.voters(name) {
+        if specified.as_ref().map(|(voters, _)| voters) != self.leases.voters(name) {
             self.voters.touch(name);
             // Where its replicas can run, and which zones need its component, depends on the voters.
             self.queue.enqueue(name.clone());
         }
-        self.with_leases(|leases, ctx, view| leases.note_voters(ctx, view, name, said));
+        self.with_leases(|leases, ctx, view| leases.update_voters(ctx, view, name, specified));
     }
 
-    /// Others tell what this node voted in a life that its disk forgot. It may have voted otherwise
-    /// since, so that is not taken in, also not for the next life.
-    pub(crate) fn contradict_votes(&mut self, name: &str) {
+    /// Republishes this node's votes to override a vote record of an earlier incarnation that is missing from
+    /// its disk.
+    ///
+    /// The node may have voted differently since, so the old record is not adopted, not even for the next
+    /// incarnation.
+    pub(crate) fn override_stale_votes(&mut self, name: &str) {
         let Ok(name) = name.parse::<WorkloadName>() else { return };
-        if self.agent.may_contradict(&self.ctx, &name) {
+        if self.agent.try_start_correction(&self.ctx, &name) {
             self.with_leases(|leases, ctx, _| leases.publish_votes(ctx, &name, Vec::<AfterCommit>::new()));
         }
     }
 
-    /// What this node lent in a life before, as its disk says.
+    /// Restores this node's rosters and lease grants from the records on its disk.
     pub(crate) fn restore_votes(&mut self) {
         self.restore_rosters();
         if plant::on(Plant::VoterForgets) {
@@ -115,36 +121,39 @@ impl Node {
         }
     }
 
-    /// A life of this node was told of that its store does not know.
-    pub(crate) fn lose_memory(&mut self) {
-        self.leases.lose_memory(&mut self.ctx);
-        self.jobs.recall();
+    /// Starts recovery after a peer reported an incarnation of this node that is missing from the local
+    /// database.
+    pub(crate) fn on_state_lost(&mut self) {
+        self.leases.on_state_lost(&mut self.ctx);
+        self.jobs.start_recovery();
         for peer in self.links.linked().collect::<Vec<_>>() {
-            self.with_jobs(|jobs, ctx, view| jobs.ask_for_forgotten(ctx, view, peer));
+            self.with_jobs(|jobs, ctx, view| jobs.request_lost_jobs(ctx, view, peer));
         }
     }
 
-    /// Who lends a workload's slots: as its specification says, or by the seals of those.
+    /// Returns the voters of an exclusive workload: those in its specification or, if they have sealed, their
+    /// successors.
     pub fn exclusive(&self, name: &WorkloadName) -> Option<&Exclusive> {
         self.leases.exclusive(name)
     }
 
-    /// Instances of exclusive work here, and until when each may run, whatever this node is at then.
+    /// Returns the local instances of exclusive work, each with its lease expiry. An instance must stop at
+    /// that time, regardless of the node's state.
     pub fn lent_until(&self) -> BTreeMap<InstanceId, Mono> {
         let of_slot = |(key, until): (&(WorkloadName, u32), Mono)| {
             let slot = self.agent.slots().get(key)?;
             Some(slot.instance_ids().map(move |instance| (instance, until)))
         };
-        self.leases.until().filter_map(of_slot).flatten().collect()
+        self.leases.lease_expiries().filter_map(of_slot).flatten().collect()
     }
 
-    /// Whether most of the voters that are to lend a workload's slots say that they do: only then
-    /// may others follow them.
+    /// Returns whether a majority of a workload's newest voters report that they have taken over. Only then
+    /// may the voters be changed again.
     pub fn is_lent_as_said(&self, name: &WorkloadName) -> bool {
-        self.leases.is_lent_as_said(name, &self.votes_on(name))
+        self.leases.is_handover_complete(name, &self.workload_votes(name))
     }
 
-    /// Whether a new specification may name these voters, and why not.
+    /// Checks that a new specification may name the voters `after`, and returns the reason if not.
     pub fn may_be_lent_by(&self, name: &WorkloadName, after: &Exclusive) -> Result<(), String> {
         self.check_voter_change(name, after).map_err(|e| e.to_string())
     }
@@ -156,26 +165,27 @@ impl Node {
     ) -> Result<(), VoterChangeError> {
         let is_here =
             |voter: &NodeId| *voter == self.ctx.me || self.membership.state(*voter) == MemberState::Alive;
-        self.leases.may_be_lent_by(name, after, &self.votes_on(name), is_here)
+        self.leases.validate_voter_change(name, after, &self.workload_votes(name), is_here)
     }
 
-    /// Who voted how on a slot, as their records say.
+    /// Returns each voter's vote on a slot, from the vote records.
     pub fn votes(&self, name: &WorkloadName, slot: u32) -> Vec<(NodeId, Vote)> {
-        let votes = self.votes_on(name).into_iter();
-        votes.filter_map(|(voter, votes)| Some((voter, votes.on(slot)?))).collect()
+        let votes = self.workload_votes(name).into_iter();
+        votes.filter_map(|(voter, votes)| Some((voter, votes.for_slot(slot)?))).collect()
     }
 
-    fn votes_on(&self, name: &WorkloadName) -> Vec<(NodeId, Votes)> {
+    fn workload_votes(&self, name: &WorkloadName) -> Vec<(NodeId, Votes)> {
         votes_of(self.records.store(), &self.catalogue, name)
     }
 }
 
 fn votes_of(store: &Store, catalogue: &Catalogue, name: &WorkloadName) -> Vec<(NodeId, Votes)> {
-    let is_stores = catalogue.workloads().get(name).is_some_and(|desired| desired.spec.exclusive.is_none());
-    seen(store, name, is_stores).votes
+    let is_shared_stores =
+        catalogue.workloads().get(name).is_some_and(|desired| desired.spec.exclusive.is_none());
+    voter_records(store, name, is_shared_stores).votes
 }
 
-struct Rest<'a> {
+struct NodeRefs<'a> {
     me: NodeId,
     membership: &'a Membership,
     store: &'a Store,
@@ -183,7 +193,7 @@ struct Rest<'a> {
     catalogue: &'a Catalogue,
 }
 
-impl Others for Rest<'_> {
+impl LeaseQueries for NodeRefs<'_> {
     fn is_alive(&self, node: NodeId) -> bool {
         self.membership.is_alive(node) && !self.membership.is_unreachable(node)
     }
@@ -196,14 +206,14 @@ impl Others for Rest<'_> {
         votes_of(self.store, self.catalogue, name)
     }
 
-    fn might_run(&self, name: &WorkloadName) -> bool {
+    fn can_run_elsewhere(&self, name: &WorkloadName) -> bool {
         let Some(desired) = self.catalogue.workloads().get(name) else { return false };
-        let might = |(node, info): (&NodeId, &Arc<NodeInfo>)| {
+        let is_eligible = |(node, info): (&NodeId, &Arc<NodeInfo>)| {
             *node != self.me
                 && desired.spec.requires.matches(&info.labels)
                 && self.catalogue.service(*node) == Service::Open
                 && self.membership.is_alive(*node)
         };
-        self.nodes.iter().any(might)
+        self.nodes.iter().any(is_eligible)
     }
 }

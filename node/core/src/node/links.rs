@@ -1,16 +1,16 @@
-//! Links and members, what links see of the rest of the node, and what a change of either means for it.
+//! Connects links and membership to the rest of the node, and handles their events.
 
 use crate::catalogue::Catalogue;
 use crate::context::Context;
 use crate::durability::extension::Extension;
 use crate::event::{Event, EventKind};
 use crate::io::Output;
-use crate::links::view::{Others, View};
+use crate::links::view::{LinkQueries, View};
 use crate::links::{Changes, Links};
 use crate::message::{Load, Message};
 use crate::node::Node;
-use crate::node::records::{Way, in_a_datagram};
-use crate::placer::{SETTLE, SETTLE_RENEWED};
+use crate::node::records::{RecordSource, encode_datagram};
+use crate::placer::{SETTLE_TIME, SETTLE_TIME_AFTER_DECLARED_DOWN};
 use crate::protocol::body::NodeBody;
 use crate::zones::Zones;
 use orbweave_model::{Mono, NodeId, Wall, limit, wire};
@@ -22,16 +22,16 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// What a member said of its load is repeated every ten seconds; after three of these it is
-/// as good as unknown.
-const LOAD_HOLDS: Duration = Duration::from_secs(30);
-/// A peer that did not introduce itself within this time counts as one of this zone.
-const INTRODUCED: Duration = Duration::from_secs(1);
+/// How long a member's load report is valid. Reports are sent every ten seconds, so this allows for three
+/// intervals.
+const LOAD_TTL: Duration = Duration::from_secs(30);
+/// Time after which a linked peer that has not sent its node record is assumed to be in this zone.
+const INTRODUCTION_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Node {
-    /// Has links do something, with a view of the rest of the node, and does what follows from that.
+    /// Calls `act` on the links, with a view of the rest of the node, then propagates the resulting changes.
     pub(crate) fn with_links<T>(&mut self, act: impl FnOnce(&mut Links, &mut Context, &View<'_>) -> T) -> T {
-        let rest = Rest {
+        let refs = NodeRefs {
             membership: &self.membership,
             certificates: &self.certificates,
             catalogue: &self.catalogue,
@@ -40,10 +40,10 @@ impl Node {
         };
         let view = View {
             nodes: &self.nodes,
-            is_scheduled: self.is_intermittent(),
-            is_sure: self.placer.is_settled() && !self.membership.in_self_doubt(),
+            is_scheduled: self.is_on_scheduled_links(),
+            is_membership_reliable: self.placer.is_settled() && !self.membership.in_self_doubt(),
             may_only_renew: self.may_only_renew(),
-            others: &rest,
+            queries: &refs,
         };
         let result = act(&mut self.links, &mut self.ctx, &view);
         let Changes { touched, lost } = self.links.take_changes();
@@ -58,76 +58,78 @@ impl Node {
         result
     }
 
-    /// Whether this node itself is on scheduled links.
-    pub(crate) fn is_intermittent(&self) -> bool {
+    /// Returns whether this node is on scheduled links.
+    pub(crate) fn is_on_scheduled_links(&self) -> bool {
         self.info.is_scheduled()
     }
 
     pub(crate) fn on_link_up(&mut self, peer: NodeId, rtt: Duration) {
-        let again = self.links.on_up(self.ctx.now.mono, peer, rtt);
+        let is_reconnect = self.links.on_up(self.ctx.now.mono, peer, rtt);
         self.messages.on_link_up(peer);
         self.membership.set_rtt(peer, rtt);
-        self.learn_place(peer, rtt);
+        self.update_coordinate(peer, rtt);
         self.ctx.notify(
             Event::new(EventKind::LinkUp, format!("a link to {} is up", self.name(peer))).about(peer),
         );
-        if self.is_intermittent() {
-            if self.host_up(peer) {
-                self.introduce_to(peer);
+        if self.is_on_scheduled_links() {
+            if self.on_host_up(peer) {
+                self.send_node_record(peer);
             }
             return;
         }
         if self.links.is_scheduled(peer) {
             self.queue.enqueue_on_each_node(&self.catalogue);
-            return self.introduce_to(peer);
+            return self.send_node_record(peer);
         }
         if self.nodes.contains_key(&peer) {
-            self.introduce_to(peer);
-            self.greet(peer, again);
-            self.with_jobs(|jobs, ctx, view| jobs.ask_for_forgotten(ctx, view, peer));
+            self.send_node_record(peer);
+            self.on_local_link(peer, is_reconnect);
+            self.with_jobs(|jobs, ctx, view| jobs.request_lost_jobs(ctx, view, peer));
             self.membership.announce(self.ctx.now.mono, peer);
         } else if self.links.is_remote(peer) {
-            self.introduce_to(peer);
-            self.greet_remote(peer, again);
+            self.send_node_record(peer);
+            self.on_remote_link(peer, is_reconnect);
         } else {
-            // Which records are compared depends on its zone, which it publishes.
-            self.introduce_to(peer);
-            self.links.add_stranger(peer, self.ctx.now.mono, again);
+            // The records to reconcile depend on the peer's zone, which arrives with its node record.
+            self.send_node_record(peer);
+            self.links.add_zone_pending(peer, self.ctx.now.mono, is_reconnect);
         }
     }
 
-    /// A peer that did not introduce itself in time counts as one of this zone.
-    pub(crate) fn greet_strangers(&mut self) {
-        for (peer, again) in self.links.take_strangers(self.ctx.now.mono, INTRODUCED) {
-            self.greet(peer, again);
+    /// Treats peers that did not send their node record in time as members of this zone.
+    pub(crate) fn expire_zone_pending_peers(&mut self) {
+        for (peer, is_reconnect) in
+            self.links.take_expired_zone_pending(self.ctx.now.mono, INTRODUCTION_TIMEOUT)
+        {
+            self.on_local_link(peer, is_reconnect);
         }
     }
 
-    /// A new link to another zone: records for the whole mesh are compared at once.
-    pub(crate) fn greet_remote(&mut self, peer: NodeId, again: bool) {
-        self.await_remote_reminder();
+    /// Handles a new link to another zone. Mesh-wide records are reconciled immediately.
+    pub(crate) fn on_remote_link(&mut self, peer: NodeId, is_reconnect: bool) {
+        self.await_remote_state_check();
         self.zones.request_review();
         self.ctx.emit(Output::RoutesChanged);
         self.zones.on_link(self.ctx.now.mono, peer);
-        if !again || self.ctx.me < peer {
+        if !is_reconnect || self.ctx.me < peer {
             self.sync_with(peer);
         }
     }
 
-    /// A new link within the zone: one side may begin a reconciliation.
-    fn greet(&mut self, peer: NodeId, again: bool) {
-        if self.sync.on_link(&mut self.ctx, peer, again) {
+    /// Handles a new link within the zone. One of the two sides may start a reconciliation.
+    fn on_local_link(&mut self, peer: NodeId, is_reconnect: bool) {
+        if self.sync.on_link(&mut self.ctx, peer, is_reconnect) {
             self.sync_with(peer);
         }
     }
 
     /// Sends this node's record to a peer.
-    pub(crate) fn introduce_to(&mut self, peer: NodeId) {
-        let Some(own) = self.records.own(self.ctx.me) else { return };
-        self.ctx.emit(match in_a_datagram(own) {
+    pub(crate) fn send_node_record(&mut self, peer: NodeId) {
+        let Some(own) = self.records.own_node_record(self.ctx.me) else { return };
+        self.ctx.emit(match encode_datagram(own) {
             Some(bytes) => Output::Datagram { to: peer, bytes },
             // A long table of passes makes it too large for a datagram.
-            None => super::voters::output(peer, &Extension::Record(own.bytes().to_vec().into())),
+            None => super::voters::extension_output(peer, &Extension::Record(own.bytes().to_vec().into())),
         });
     }
 
@@ -141,10 +143,10 @@ impl Node {
         }
         self.messages.on_link_down(&self.ctx, peer);
         for id in self.sync.on_link_down(peer) {
-            self.exchanged(id, false);
+            self.on_exchange_finished(id, false);
         }
-        if self.is_intermittent() {
-            self.host_down(peer);
+        if self.is_on_scheduled_links() {
+            self.on_host_down(peer);
         } else if self.links.is_scheduled(peer) {
             self.links.remove(peer);
         }
@@ -154,7 +156,7 @@ impl Node {
         if self.links.on_rtt(peer, rtt) {
             self.membership.set_rtt(peer, rtt);
             self.zones.set_rtt(peer, rtt);
-            self.learn_place(peer, rtt);
+            self.update_coordinate(peer, rtt);
         }
     }
 
@@ -168,29 +170,32 @@ impl Node {
         peer != self.ctx.me && !self.authority.is_revoked(&peer.into())
     }
 
-    /// Members that are missed and do not answer where they are known to be. One that left in order is missed by a
-    /// node that has met nobody since it started: all may have moved meanwhile.
-    pub(crate) fn sought_in_vain(&self) -> Vec<(NodeId, Vec<SocketAddr>)> {
-        let has_met_any = self.links.has_met_any();
-        let is_missed = |node: NodeId| {
+    /// Returns the missing members that did not respond to dials, with the addresses that were tried.
+    ///
+    /// A member that left gracefully is included only if this node has had no link since it started, because
+    /// all addresses may have changed in the meantime.
+    pub(crate) fn unreachable_members(&self) -> Vec<(NodeId, Vec<SocketAddr>)> {
+        let has_ever_linked = self.links.has_ever_linked();
+        let is_missing = |node: NodeId| {
             let info = self.nodes.get(&node).filter(|info| !info.is_scheduled());
-            info.is_some_and(|info| info.left != Some(true) || !has_met_any)
+            info.is_some_and(|info| info.left != Some(true) || !has_ever_linked)
         };
-        self.links.sought_in_vain(&self.ctx, is_missed)
+        self.links.unreachable_peers(&self.ctx, is_missing)
     }
 
-    pub(crate) fn on_node_info(&mut self, node: NodeId, body: &NodeBody, heard: Wall) {
+    pub(crate) fn on_node_info(&mut self, node: NodeId, body: &NodeBody, published_at: Wall) {
         let info = &body.info;
-        let swims = !info.is_scheduled() && !self.is_intermittent();
-        if swims {
+        let uses_swim = !info.is_scheduled() && !self.is_on_scheduled_links();
+        if uses_swim {
             self.membership.set_known_generation(node, info.generation);
         }
-        self.with_links(|links, ctx, view| links.on_plan(ctx, view, node, (info, heard)));
-        // Our own is the one that we show at the door, whatever we published before; and most
-        // records show the one that is known.
-        let shown = self.nodes.get(&node).is_some_and(|old| old.certificate == info.certificate);
+        self.with_links(|links, ctx, view| links.on_plan(ctx, view, node, (info, published_at)));
+        // Skip this node's own record: its certificate is the one it presents in handshakes, whatever it
+        // published earlier. Also skip a certificate that is already known, as in most records.
+        let is_same_certificate =
+            self.nodes.get(&node).is_some_and(|old| old.certificate == info.certificate);
         if node != self.ctx.me
-            && !(shown && self.certificates.contains_key(&node))
+            && !(is_same_certificate && self.certificates.contains_key(&node))
             && let Ok(certificate) = orbweave_trust::Certificate::verify(
                 &info.certificate,
                 &self.authority,
@@ -198,19 +203,19 @@ impl Node {
                 &*self.ctx.check,
             )
         {
-            self.certificates.insert(node, body.share(certificate));
+            self.certificates.insert(node, body.intern_certificate(certificate));
         }
-        let previous =
+        let is_new_legacy_node =
             info.lives_ms.is_none() && self.nodes.get(&node).is_none_or(|old| old.lives_ms.is_some());
         let before = self.nodes.get(&node).map(|old| &old.labels);
         let (known, labels_changed) = (before.is_some(), before.is_none_or(|old| *old != info.labels));
         if node != self.ctx.me && !self.nodes.keys().any(|other| *other != self.ctx.me) {
-            // The first record of another node: its claims may be here before its heartbeats.
-            self.placer.pause(self.ctx.now.mono, SETTLE);
+            // This is the first record of another node. Its claims may arrive before its heartbeats.
+            self.placer.pause(self.ctx.now.mono, SETTLE_TIME);
         }
         self.nodes.insert(node, info.clone());
-        if previous {
-            // It forgets sooner than this node meant to say again what it is.
+        if is_new_legacy_node {
+            // A node of the previous version expires records sooner, so bring the next refresh forward.
             self.next_refresh = self.next_refresh.min(self.refresh_due());
         }
         if node == self.ctx.me {
@@ -226,26 +231,26 @@ impl Node {
         if labels_changed {
             self.queue.enqueue_on_each_node(&self.catalogue);
         }
-        if !swims {
+        if !uses_swim {
             return;
         }
         self.links.set_zone(node, None);
         if self.links.on_published(&self.ctx, node, body.addresses.clone()) {
             self.membership.announce(self.ctx.now.mono, node);
-            if let Some(again) = self.links.remove_stranger(node) {
-                self.greet(node, again);
+            if let Some(is_reconnect) = self.links.remove_zone_pending(node) {
+                self.on_local_link(node, is_reconnect);
             }
         }
     }
 
-    /// Whether it concerned anything but membership.
+    /// Handles a datagram. Returns whether it affected anything other than membership.
     pub(crate) fn on_datagram(&mut self, from: NodeId, bytes: &[u8]) -> bool {
         let Ok(message) = Message::decode(bytes) else { return false };
-        // Most are this. The link vouches for who sent it, and membership refuses
-        // evicted nodes.
+        // The most common case. The link authenticates the sender, and membership rejects evicted nodes.
         if let Message::Membership(bytes) = message {
-            if !self.is_intermittent() && !self.links.is_scheduled(from) && !self.links.is_remote(from) {
-                // A peer that sends nonsense harms nobody but itself.
+            if !self.is_on_scheduled_links() && !self.links.is_scheduled(from) && !self.links.is_remote(from)
+            {
+                // A malformed datagram harms only its sender.
                 let _ = self.membership.handle_datagram(self.ctx.now.mono, from, bytes);
             }
             return false;
@@ -258,52 +263,51 @@ impl Node {
             return false;
         }
         if let Message::Registers(bytes) = message {
-            return self.on_letter(from, bytes);
+            return self.on_peer_message(from, bytes);
         }
         match message {
             Message::Membership(_) | Message::Between(_) | Message::Registers(_) => {}
-            // Slots are placed within a zone.
+            // Slots are placed only within a zone.
             Message::Offer(_) | Message::Answer(_) if self.links.is_remote(from) => {}
-            // So is exclusive work lent.
+            // Leases are also granted only within a zone.
             Message::LeaseRequest(_) | Message::LeaseAnswer(_) if self.links.is_remote(from) => {}
             Message::LeaseRequest(request) => {
                 self.with_leases(|leases, ctx, view| leases.on_lease_request(ctx, view, from, request));
             }
-            Message::LeaseAnswer(answer) => {
-                self.with_leases(|leases, ctx, _| leases.on_lease_answer(ctx, from, answer));
+            Message::LeaseAnswer(response) => {
+                self.with_leases(|leases, ctx, _| leases.on_lease_response(ctx, from, response));
             }
             Message::Offer(offer) => self.on_offer(from, offer),
-            Message::Answer(answer) => self.on_answer(from, &answer),
-            Message::Record(bytes) => self.take_all(vec![bytes.to_vec()], self.way_of(from)),
-            // The version before knows no rumours, and reads over them.
-            Message::Rumour(_) | Message::Ask(_) if self.speaks != WireVersion::Current => {}
+            Message::Answer(response) => self.on_offer_response(from, &response),
+            Message::Record(bytes) => self.ingest_records(vec![bytes.to_vec()], self.record_source(from)),
+            // The previous wire version does not support gossip digests, and ignores them.
+            Message::Rumour(_) | Message::Ask(_) if self.wire_version != WireVersion::Current => {}
             Message::Rumour(bytes) => {
-                self.with_sync(|sync, ctx, view| sync.on_rumour(ctx, view, from, bytes))
+                self.with_sync(|sync, ctx, view| sync.on_gossip_digests(ctx, view, from, bytes))
             }
             Message::Ask(bytes) => {
-                if self.with_sync(|sync, ctx, view| sync.on_ask(ctx, view, from, bytes)) {
-                    self.exchange_soon();
+                if self.with_sync(|sync, ctx, view| sync.on_record_request(ctx, view, from, bytes)) {
+                    self.schedule_exchange();
                 }
             }
         }
         true
     }
 
-    /// How records come that a peer sends to this node alone.
-    pub(super) fn way_of(&self, peer: NodeId) -> Way {
+    /// Returns the source to use for records received directly from `peer`.
+    pub(super) fn record_source(&self, peer: NodeId) -> RecordSource {
         if self.links.is_scheduled(peer) {
-            Way::Scheduled
+            RecordSource::Scheduled
         } else if self.links.is_remote(peer) {
-            Way::Remote
+            RecordSource::Remote
         } else {
-            Way::Direct
+            RecordSource::Direct
         }
     }
 
-    /// Carries out what membership wants, and reacts to what it found; whether it found
-    /// anything.
+    /// Sends membership's pending datagrams and handles its events. Returns whether there were any events.
     pub(crate) fn drain_membership(&mut self) -> bool {
-        let mut found = false;
+        let mut had_events = false;
         while let Some(output) = self.membership.poll_output() {
             match output {
                 membership::Output::Send { to, bytes } => {
@@ -311,25 +315,25 @@ impl Node {
                     self.ctx.emit(Output::Datagram { to, bytes });
                 }
                 membership::Output::Event(event) => {
-                    found = true;
-                    self.on_member(event);
+                    had_events = true;
+                    self.on_membership_event(event);
                 }
             }
         }
-        found
+        had_events
     }
 
-    fn on_member(&mut self, event: membership::Event) {
+    fn on_membership_event(&mut self, event: membership::Event) {
         use membership::Event as E;
         self.zones.request_review();
         match &event {
             E::Up { node, came, .. } => {
                 self.partition.on_found(*node);
                 if *came {
-                    self.partition.on_new(*node, self.ctx.now.mono);
+                    self.partition.on_new_member(*node, self.ctx.now.mono);
                 }
                 self.enqueue_claims_of(*node);
-                // A member that was suspected or accused still has its slots.
+                // A member that was only suspected or accused still has its slots.
                 if *came {
                     self.on_newcomer(*node);
                 }
@@ -341,14 +345,14 @@ impl Node {
                 self.queue.enqueue_on_each_node(&self.catalogue);
             }
             E::SelfDoubt { .. } => self.enqueue_all(),
-            // It still counts as alive; and of a renewal only the others think anew.
+            // A suspect still counts as alive, and a renewal changes only the other nodes' views.
             E::Suspect { .. } | E::Renewed { .. } => {}
         }
         let event = match event {
             E::Up { node, .. } => {
                 Event::new(EventKind::MemberUp, format!("{} is alive", self.name(node))).about(node)
             }
-            E::Suspect { node } if self.membership.is_heard_indirectly(node) => {
+            E::Suspect { node } if self.membership.is_seen_indirectly(node) => {
                 Event::new(EventKind::MemberSuspect, format!("{} is unreachable", self.name(node)))
                     .about(node)
                     .because("it responds through other members, but none of them relays traffic")
@@ -363,7 +367,7 @@ impl Node {
                         let names: Vec<_> = verdicts.iter().map(|n| self.name(*n)).collect();
                         format!("its watchers {} agree", names.join(", "))
                     }
-                    DownCause::Swim => "nobody reached it in time".to_owned(),
+                    DownCause::Swim => "no member reached it before the timeout".to_owned(),
                 };
                 let text = format!("{} is down", self.name(node));
                 Event::new(EventKind::MemberDown, text).about(node).because(cause)
@@ -373,9 +377,9 @@ impl Node {
                 Event::new(EventKind::MemberDown, text).about(node).because("it said goodbye")
             }
             E::Renewed { generation } => {
-                // The mesh held this node for dead: look around before placing anything.
+                // The mesh declared this node down. Catch up before placing any slots.
                 self.info.generation = generation;
-                self.placer.pause(self.ctx.now.mono, SETTLE_RENEWED);
+                self.placer.pause(self.ctx.now.mono, SETTLE_TIME_AFTER_DECLARED_DOWN);
                 self.publish_node_record();
                 let peer = self.links.linked().next();
                 if let Some(peer) = peer {
@@ -385,25 +389,29 @@ impl Node {
             }
             E::SelfDoubt { on } => Event::new(
                 if on { EventKind::SelfDoubt } else { EventKind::SelfDoubtOver },
-                if on { "lost sight of most others, and suspects itself" } else { "sees most others again" },
+                if on {
+                    "lost contact with most other members, and suspects its own connectivity"
+                } else {
+                    "regained contact with most other members"
+                },
             ),
         };
         self.ctx.notify(event);
         self.ctx.emit(Output::RoutesChanged);
     }
 
-    /// A node's name for people: its certificate's, or the beginning of its id.
+    /// Returns a node's display name: the name in its certificate, or a prefix of its ID.
     pub fn name(&self, node: NodeId) -> String {
         name_of(&self.certificates, node)
     }
 
-    /// What a member said of its load a while ago: its watchers are told.
+    /// Returns a member's recently reported load. Members send their load to their watchers.
     pub(crate) fn load_of(&self, node: NodeId) -> Option<Load> {
         load_of(&self.membership, node, self.ctx.now.mono)
     }
 }
 
-struct Rest<'a> {
+struct NodeRefs<'a> {
     membership: &'a Membership,
     certificates: &'a BTreeMap<NodeId, Arc<Certificate>>,
     catalogue: &'a Catalogue,
@@ -411,7 +419,7 @@ struct Rest<'a> {
     zone: &'a str,
 }
 
-impl Others for Rest<'_> {
+impl LinkQueries for NodeRefs<'_> {
     fn state(&self, node: NodeId) -> MemberState {
         self.membership.state(node)
     }
@@ -428,23 +436,23 @@ impl Others for Rest<'_> {
         name_of(self.certificates, node)
     }
 
-    fn speaks_remotely(&self) -> bool {
-        self.zones.speaks_remotely(self.zone)
+    fn links_across_zones(&self) -> bool {
+        self.zones.handles_cross_zone_traffic(self.zone)
     }
 
-    fn may_be_covered(&self, node: NodeId) -> bool {
-        self.catalogue.may_be_covered(node)
+    fn may_have_surrogates(&self, node: NodeId) -> bool {
+        self.catalogue.may_have_surrogates(node)
     }
 }
 
-/// A node's name for people: its certificate's, or the beginning of its id.
+/// Returns a node's display name: the name in its certificate, or a prefix of its ID.
 pub(crate) fn name_of(certificates: &BTreeMap<NodeId, Arc<Certificate>>, node: NodeId) -> String {
     certificates.get(&node).map_or_else(|| node.short(), |certificate| certificate.name.clone())
 }
 
 pub(crate) fn load_of(membership: &Membership, node: NodeId, now: Mono) -> Option<Load> {
     let (bytes, at) = membership.load_of(node)?;
-    if at + LOAD_HOLDS <= now {
+    if at + LOAD_TTL <= now {
         return None;
     }
     wire::decode_open("a load", bytes, limit::DATAGRAM_BYTES_MAX).ok()

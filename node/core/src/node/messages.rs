@@ -1,11 +1,11 @@
-//! Messages, and what they see of the rest of the node.
+//! Connects messaging to the rest of the node.
 
 use crate::agent::Agent;
 use crate::catalogue::Catalogue;
 use crate::context::Context;
 use crate::cordon::Service;
 use crate::links::Links;
-use crate::messages::view::{Known, Others, View};
+use crate::messages::view::{MessagingQueries, View, WorkloadStatus};
 use crate::messages::{MessageOptions, MessageOutput, Messages, Queue, Topic};
 use crate::node::Node;
 use crate::node::links::name_of;
@@ -23,12 +23,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 impl Node {
-    /// Has messages do something, with a view of the rest of the node.
+    /// Calls `act` on the messaging state, with a view of the rest of the node.
     pub(crate) fn with_messages<T>(
         &mut self,
         act: impl FnOnce(&mut Messages, &mut Context, &View<'_>) -> T,
     ) -> T {
-        let rest = Rest {
+        let refs = NodeRefs {
             me: self.ctx.me,
             zone: &self.info.zone,
             nodes: &self.nodes,
@@ -43,34 +43,34 @@ impl Node {
             is_scheduled: self.info.is_scheduled(),
             is_settled: self.placer.is_settled(),
             is_drained: self.catalogue.service(self.ctx.me) == Service::Drained,
-            others: &rest,
+            queries: &refs,
         };
         act(&mut self.messages, &mut self.ctx, &view)
     }
 
-    /// Sets how this node treats messages from now on.
+    /// Sets this node's messaging limits.
     pub fn set_message_options(&mut self, options: MessageOptions) {
         self.messages.set_options(options);
     }
 
-    /// What to do next about messages. Drain it after [`Node::poll_output`].
+    /// Returns the next messaging action for the driver. Drain it after [`Node::poll_output`].
     pub fn poll_message_output(&mut self) -> Option<MessageOutput> {
         self.messages.poll_output()
     }
 
-    /// How many messages this node gave up since it started: their lifetime was over, nobody subscribed and others
-    /// needed the room, or who was to get them is deleted.
+    /// Returns how many messages this node has discarded since it started: they expired, had no subscribers
+    /// when capacity was needed, or were for a deleted workload.
     pub fn messages_given_up(&self) -> u64 {
-        self.messages.given_up()
+        self.messages.dropped_count()
     }
 
-    /// The messages that wait here, by the workload that they are for.
+    /// Returns a summary of the messages queued on this node, grouped by receiving workload.
     pub fn message_queues(&self) -> Vec<Queue> {
         self.messages.queues(self.ctx.now.mono)
     }
 }
 
-struct Rest<'a> {
+struct NodeRefs<'a> {
     me: NodeId,
     zone: &'a str,
     nodes: &'a BTreeMap<NodeId, Arc<NodeInfo>>,
@@ -82,21 +82,21 @@ struct Rest<'a> {
     zones: &'a Zones,
 }
 
-impl Rest<'_> {
-    /// Whether what another node of this zone claims counts.
-    fn counts(&self, node: NodeId) -> bool {
-        let is_there =
+impl NodeRefs<'_> {
+    /// Returns whether the claims of another node in this zone count.
+    fn claims_count(&self, node: NodeId) -> bool {
+        let is_alive =
             || self.links.is_lost(node).map_or_else(|| self.membership.is_alive(node), |lost| !lost);
-        self.nodes.contains_key(&node) && is_there()
+        self.nodes.contains_key(&node) && is_alive()
     }
 }
 
-impl Others for Rest<'_> {
-    fn known(&self, workload: &WorkloadName) -> Known<'_> {
+impl MessagingQueries for NodeRefs<'_> {
+    fn workload_status(&self, workload: &WorkloadName) -> WorkloadStatus<'_> {
         match (self.catalogue.workloads().get(workload), self.catalogue.topics_of(workload)) {
-            (None, _) => Known::Nothing,
-            (Some(_), None) => Known::Deleted,
-            (Some(_), Some(topics)) => Known::Wanted(topics),
+            (None, _) => WorkloadStatus::Unknown,
+            (Some(_), None) => WorkloadStatus::Deleted,
+            (Some(_), Some(topics)) => WorkloadStatus::Deployed(topics),
         }
     }
 
@@ -108,7 +108,7 @@ impl Others for Rest<'_> {
         self.agent.slots_of(workload).filter_map(|(slot, held)| Some((slot, held.running()?))).collect()
     }
 
-    fn call_time(&self, workload: &WorkloadName) -> Duration {
+    fn call_timeout(&self, workload: &WorkloadName) -> Duration {
         let desired = self.catalogue.workloads().get(workload);
         let time = desired.map_or(Duration::ZERO, |desired| Duration::from_millis(desired.spec.call_time_ms));
         time.min(CALL_TIME_MAX)
@@ -122,22 +122,23 @@ impl Others for Rest<'_> {
         let claims = self.catalogue.claims().get(workload).into_iter().flatten();
         let running =
             claims.filter(|(_, claim)| claim.ranges.iter().any(|range| range.phase == Phase::Running));
-        let others =
-            running.map(|(holder, _)| *holder).filter(|holder| *holder != self.me && self.counts(*holder));
+        let others = running
+            .map(|(holder, _)| *holder)
+            .filter(|holder| *holder != self.me && self.claims_count(*holder));
         let mut others: Vec<NodeId> = others.collect();
         others.sort_by_key(|holder| (self.links.rtt(*holder).unwrap_or(Duration::MAX), *holder));
         others
     }
 
     fn gateways(&self, workload: &WorkloadName) -> Vec<NodeId> {
-        let ways = gateways_to(workload, self.me, self.zone, self.zones, self.links);
-        ways.into_iter().map(|(node, _)| node).collect()
+        let gateways = gateways_to(workload, self.me, self.zone, self.zones, self.links);
+        gateways.into_iter().map(|(node, _)| node).collect()
     }
 
     fn neighbours(&self) -> Vec<NodeId> {
         let takes_work = |node: &NodeId| {
             let is_open = self.catalogue.service(*node) == Service::Open;
-            is_open && self.counts(*node) && !self.links.is_scheduled(*node)
+            is_open && self.claims_count(*node) && !self.links.is_scheduled(*node)
         };
         let mut nodes: Vec<NodeId> = self.links.linked().filter(takes_work).collect();
         if nodes.is_empty() {
@@ -167,9 +168,9 @@ impl Others for Rest<'_> {
     }
 
     fn contacts(&self, node: NodeId, from: Wall) -> Vec<Contact<NodeId>> {
-        // One that is out of service gets nothing that would wait there.
-        let is_kept = |host: &NodeId| self.catalogue.service(*host) != Service::Drained;
-        let alive: Vec<NodeId> = self.membership.alive().filter(is_kept).collect();
+        // Do not route messages to a drained host, where they would be queued.
+        let is_in_service = |host: &NodeId| self.catalogue.service(*host) != Service::Drained;
+        let alive: Vec<NodeId> = self.membership.alive().filter(is_in_service).collect();
         self.links.contacts(node, from, &alive)
     }
 

@@ -1,10 +1,9 @@
-//! The placer and the reconcile queue: what they see of the rest of the node, and what follows from their
-//! decisions.
+//! Connects the placer and the reconcile queue to the rest of the node, and applies their decisions.
 
 use crate::message::{Answer, Load};
 use crate::node::Node;
 use crate::placer::FLAP_WINDOW;
-use crate::placer::view::{Holders, Members, Own, OwnSlot, View};
+use crate::placer::view::{Holders, LocalSlot, LocalSlots, Members, View};
 use crate::workload::WorkloadSpec;
 use orbweave_model::{NodeId, SlotRange, WorkloadName};
 use orbweave_scheduler::candidate::Candidate;
@@ -12,7 +11,7 @@ use orbweave_scheduler::coordinate::Coordinate;
 use orbweave_scheduler::rivals::{Holding, Phase};
 
 impl Node {
-    /// What the placer sees of the rest of the node.
+    /// Returns the placer's view of the rest of the node.
     pub(crate) fn placer_view(&self) -> View<'_> {
         View {
             me: self.ctx.me,
@@ -25,12 +24,12 @@ impl Node {
             zones: &self.zones,
             members: self,
             holders: self,
-            own: self,
+            local: self,
         }
     }
 
-    /// What this node believes of others that could take a slot of a workload. Those without a node record are
-    /// left out.
+    /// Returns this node's view of `nodes` as candidates for a workload's slots. Nodes without a node record
+    /// are omitted.
     pub(crate) fn candidates(
         &self,
         nodes: &[NodeId],
@@ -40,71 +39,73 @@ impl Node {
         self.placer.candidates(&self.placer_view(), nodes, name, spec)
     }
 
-    /// Everything depends on what changed.
+    /// Queues all workloads for re-evaluation.
     pub(crate) fn enqueue_all(&mut self) {
         self.queue.enqueue_each(self.catalogue.workloads().keys().cloned());
         self.queue.enqueue_each(self.agent.slots().keys().map(|(name, _)| name.clone()));
     }
 
-    /// Whether a member's claims count may have changed.
+    /// Queues the workloads claimed by a member, because the validity of its claims may have changed.
     pub(crate) fn enqueue_claims_of(&mut self, node: NodeId) {
         self.queue.enqueue_claims_of(&self.catalogue, node);
     }
 
-    /// Evaluates a workload: keeps what this node holds of it in order, and finds its vacant slots.
+    /// Evaluates a workload: reconciles this node's slots of it, and finds its vacant slots.
     pub(super) fn evaluate(&mut self, name: &WorkloadName) {
         self.assign_to_zones(name);
-        self.review_slots(name);
-        if self.is_intermittent() {
-            // It does not see which members are alive, and so places nothing.
+        self.reconcile_slots(name);
+        if self.is_on_scheduled_links() {
+            // A node on scheduled links does not know which members are alive, so it places no slots.
             return;
         }
-        self.review_standby(name);
+        self.prepare_standby(name);
         let review = self.placer.review(&self.placer_view(), name);
-        self.placer.apply(&mut self.ctx, name, review);
+        self.placer.apply_review(&mut self.ctx, name, review);
     }
 
     /// Offers the vacant slots that are due.
     pub(super) fn place_vacant(&mut self) {
         let now = self.ctx.now.mono;
-        let Some(mut round) = self.placer.begin_round(now) else { return };
-        while let Some(lot) = self.placer.next_lot(now, &mut round, |name| self.queue.postponed_until(name)) {
+        let Some(mut round) = self.placer.start_round(now) else { return };
+        while let Some(batch) =
+            self.placer.next_batch(now, &mut round, |name| self.queue.postponed_until(name))
+        {
             let mut rng = self.ctx.rng.clone();
-            let best = self.placer.choose(&self.placer_view(), &round, &lot, &mut rng);
+            let best = self.placer.choose_candidate(&self.placer_view(), &round, &batch, &mut rng);
             self.ctx.rng = rng;
             let best = best.filter(|best| {
                 // A satellite has no links to other zones.
-                let is_apart = self.links.is_scheduled(best.to) && self.has_remote_voters(&lot.0);
-                !is_apart && self.reaches_voters(&lot.0) && self.may_fetch(best.to, &lot.0)
+                let is_cut_off = self.links.is_scheduled(best.to) && self.has_remote_voters(&batch.0);
+                !is_cut_off && self.reaches_voters(&batch.0) && self.may_fetch(best.to, &batch.0)
             });
             let Some(best) = best else {
-                round.on_unplaced(lot);
+                round.on_unplaced(batch);
                 continue;
             };
-            if let Some(offer) = self.placer.offer(&mut self.ctx, &mut round, &lot, best) {
+            if let Some(offer) = self.placer.send_offer(&mut self.ctx, &mut round, &batch, best) {
                 self.on_offer(self.ctx.me, offer);
             }
         }
     }
 
-    /// Whether a node can fetch the component of a workload: in a short contact it gets it from its host alone,
-    /// which so fetches it first.
+    /// Returns whether `node` can fetch a workload's component. A node on scheduled links can get it only
+    /// from its host during a short contact, so the host prefetches it first.
     fn may_fetch(&mut self, node: NodeId, name: &WorkloadName) -> bool {
         !self.links.is_scheduled(node) || self.prefetch(name).first() == Some(&true)
     }
 
-    /// A candidate answered an offer.
-    pub(crate) fn on_answer(&mut self, from: NodeId, answer: &Answer) {
+    /// Handles a candidate's response to an offer.
+    pub(crate) fn on_offer_response(&mut self, from: NodeId, response: &Answer) {
         let name = self.name(from);
-        if self.placer.is_of_newcomer(from, answer) {
-            let kept = self.placer_view().kept_here();
-            self.placer.on_newcomer_answer(&mut self.ctx, from, &name, answer, kept);
-        } else if self.placer.on_answer(&mut self.ctx, from, &name, answer) {
+        if self.placer.is_hand_over_response(from, response) {
+            let kept = self.placer_view().active_slot_count();
+            self.placer.on_hand_over_response(&mut self.ctx, from, &name, response, kept);
+        } else if self.placer.on_offer_response(&mut self.ctx, from, &name, response) {
             self.sync_with(from);
         }
     }
 
-    /// A member came up.
+    /// Notifies the placer that a member came up.
     pub(super) fn on_newcomer(&mut self, node: NodeId) {
         let now = self.ctx.now.mono;
         if let Some(times) = self.links.count_arrival(now, node, FLAP_WINDOW) {
@@ -112,11 +113,11 @@ impl Node {
         }
     }
 
-    /// Hands a slot to a member that came up, if it is time and this node's turn.
+    /// Hands a slot over to a new member, if rebalancing is due and this node is next to give one up.
     pub(super) fn rebalance(&mut self) {
-        if self.placer.begin_balance(self.ctx.now.mono) {
-            let balance = self.placer.balance(&self.placer_view());
-            self.placer.apply_balance(&mut self.ctx, balance);
+        if self.placer.start_rebalance(self.ctx.now.mono) {
+            let balance = self.placer.decide_rebalance(&self.placer_view());
+            self.placer.apply_rebalance(&mut self.ctx, balance);
         }
     }
 }
@@ -130,8 +131,8 @@ impl Members for Node {
         self.membership.is_alive(node)
     }
 
-    fn is_heard_indirectly(&self, node: NodeId) -> bool {
-        self.membership.is_heard_indirectly(node)
+    fn is_seen_indirectly(&self, node: NodeId) -> bool {
+        self.membership.is_seen_indirectly(node)
     }
 
     fn in_self_doubt(&self) -> bool {
@@ -142,8 +143,8 @@ impl Members for Node {
         Node::load_of(self, node)
     }
 
-    fn place_of(&self, node: NodeId) -> Option<Coordinate> {
-        Node::place_of(self, node)
+    fn coordinate_of(&self, node: NodeId) -> Option<Coordinate> {
+        Node::coordinate_of(self, node)
     }
 
     fn name(&self, node: NodeId) -> String {
@@ -152,7 +153,7 @@ impl Members for Node {
 }
 
 impl Holders for Node {
-    fn counts(&self, node: NodeId) -> bool {
+    fn claims_are_effective(&self, node: NodeId) -> bool {
         Node::counts(self, node)
     }
 
@@ -160,15 +161,23 @@ impl Holders for Node {
         Node::holdings(self, name, slot)
     }
 
-    fn held<'a>(&'a self, name: &'a WorkloadName) -> Box<dyn Iterator<Item = (NodeId, SlotRange)> + 'a> {
+    fn held_ranges<'a>(
+        &'a self,
+        name: &'a WorkloadName,
+    ) -> Box<dyn Iterator<Item = (NodeId, SlotRange)> + 'a> {
         let is_kept = |phase| phase != Phase::Draining;
-        // What this node took or gave up a moment ago may not be published yet.
+        // Slots that this node has just claimed or released may not be published yet.
         let own = self.agent.claim_of(name).ranges.into_iter().filter(move |range| is_kept(range.phase));
-        Box::new(self.claimed(name, is_kept).chain(own.map(|range| (self.ctx.me, range.slots))))
+        Box::new(self.claimed_slots(name, is_kept).chain(own.map(|range| (self.ctx.me, range.slots))))
     }
 
-    fn yielding(&self, name: &WorkloadName, holder: NodeId, slots: SlotRange) -> Vec<(SlotRange, bool)> {
-        Node::yielding(self, name, holder, slots).collect()
+    fn split_by_yielding(
+        &self,
+        name: &WorkloadName,
+        holder: NodeId,
+        slots: SlotRange,
+    ) -> Vec<(SlotRange, bool)> {
+        Node::split_by_yield(self, name, holder, slots).collect()
     }
 
     fn standbys(&self, name: &WorkloadName) -> Vec<NodeId> {
@@ -180,25 +189,25 @@ impl Holders for Node {
     }
 }
 
-impl Own for Node {
+impl LocalSlots for Node {
     fn load(&self) -> Load {
-        self.load_now()
+        self.current_load()
     }
 
     fn held_here(&self, name: &WorkloadName) -> u32 {
-        Node::held_here(self, name)
+        Node::local_slot_count(self, name)
     }
 
-    fn ending_here(&self, name: &WorkloadName) -> u32 {
-        self.agent.ending(name)
+    fn draining_here(&self, name: &WorkloadName) -> u32 {
+        self.agent.draining_count(name)
     }
 
     fn is_backing_off(&self, name: &WorkloadName) -> bool {
         self.agent.is_backing_off(self.ctx.now.mono, name)
     }
 
-    fn slots(&self) -> Box<dyn Iterator<Item = OwnSlot<'_>> + '_> {
-        Box::new(self.agent.slots().iter().map(|(key, held)| OwnSlot {
+    fn slots(&self) -> Box<dyn Iterator<Item = LocalSlot<'_>> + '_> {
+        Box::new(self.agent.slots().iter().map(|(key, held)| LocalSlot {
             key,
             epoch: held.epoch,
             score: held.score,
@@ -208,8 +217,8 @@ impl Own for Node {
         }))
     }
 
-    fn is_refused(&self, name: &WorkloadName, slot: u32) -> bool {
-        self.refusal_of(name, slot).is_some()
+    fn is_release_refused(&self, name: &WorkloadName, slot: u32) -> bool {
+        self.release_rejection(name, slot).is_some()
     }
 
     fn is_rolling_out(&self, name: &WorkloadName) -> bool {

@@ -8,12 +8,12 @@ use std::time::Duration;
 
 /// The longest DNS name, a colon and a port.
 const ADDRESS_BYTES_MAX: usize = 253 + 6;
-/// Address changes that are published immediately after a quiet period.
+/// Number of address changes that are published immediately after a quiet period.
 const CHANGES_BURST: u32 = 3;
 /// The interval between further changes. Each one sends the node record to the whole zone.
 const CHANGE_INTERVAL: Duration = Duration::from_secs(10);
-/// The longest pause between reconciliations while a member is only heard indirectly. Its records arrive
-/// only through other members, and a missed claim causes a duplicate.
+/// Maximum interval between reconciliations while a member is seen only indirectly. Its records arrive only
+/// through other members, and a missed claim causes a duplicate replica.
 const RECONCILE_WITHIN: Duration = Duration::from_secs(2);
 
 /// Limits the rate at which new addresses are published.
@@ -46,37 +46,37 @@ impl AddressChanges {
 }
 
 impl Node {
-    /// Reports a proof that a peer is alive although there is no usable link to it. For five seconds the peer
-    /// is a suspect that is not judged: its claims count, and no work is routed to it. Drain
+    /// Reports proof that a peer is alive although there is no usable link to it. For five seconds the peer
+    /// is suspect but is not declared down: its claims count, and no work is routed to it. Drain
     /// [`Node::poll_output`] afterwards.
     #[doc(hidden)]
     pub fn heard_indirectly(&mut self, now: Now, peer: NodeId) {
-        self.wake(now);
+        self.advance_clock(now);
         let now = self.ctx.now.mono;
-        self.membership.heard_indirectly(now, peer);
-        self.zones.heard_indirectly(now, peer);
-        self.links.on_heard(peer);
-        if self.membership.is_heard_indirectly(peer) {
-            self.sync.hurry(now + RECONCILE_WITHIN);
-            self.idle_until = self.idle_until.min(self.sync.next());
+        self.membership.mark_seen_indirectly(now, peer);
+        self.zones.mark_seen_indirectly(now, peer);
+        self.links.prioritize_dial(peer);
+        if self.membership.is_seen_indirectly(peer) {
+            self.sync.reconcile_no_later_than(now + RECONCILE_WITHIN);
+            self.idle_until = self.idle_until.min(self.sync.next_reconciliation());
         }
-        self.settle(self.zones.is_gateway());
+        self.run_pending_work(self.zones.is_gateway());
     }
 
-    /// Whether a proof from [`Node::heard_indirectly`] still holds for a peer.
+    /// Returns whether a proof from [`Node::heard_indirectly`] is still valid for a peer.
     #[doc(hidden)]
     pub fn is_heard_indirectly(&self, peer: NodeId) -> bool {
-        self.membership.is_heard_indirectly(peer) || self.zones.is_heard_indirectly(peer)
+        self.membership.is_seen_indirectly(peer) || self.zones.is_seen_indirectly(peer)
     }
 
     /// Replaces this node's addresses, each `ip:port` or `dns-name:port`, and publishes them if the set
     /// changed: three changes immediately, then one in ten seconds. Drain [`Node::poll_output`] afterwards.
     #[doc(hidden)]
     pub fn set_addresses(&mut self, now: Now, addresses: Vec<String>) {
-        self.wake(now);
+        self.advance_clock(now);
         self.address_changes.set(addresses, &self.info.addresses);
         let is_published = self.publish_addresses();
-        self.settle(is_published);
+        self.run_pending_work(is_published);
     }
 
     /// Like [`Input::Found`](crate::Input::Found), for a peer that discovery found and that may belong to
@@ -84,11 +84,11 @@ impl Node {
     /// Drain [`Node::poll_output`] afterwards.
     #[doc(hidden)]
     pub fn discovered(&mut self, now: Now, peer: NodeId, addresses: Vec<SocketAddr>) {
-        self.wake(now);
+        self.advance_clock(now);
         if self.may_dial(peer) {
             self.with_links(|links, ctx, view| links.on_discovered(ctx, view, peer, addresses));
         }
-        self.settle(true);
+        self.run_pending_work(true);
     }
 
     /// Publishes pending addresses if the rate limit allows it, and returns whether it did.

@@ -1,4 +1,4 @@
-//! Records as they come in, from peers and from this node's own disk, and what follows for each part.
+//! Ingests, publishes and indexes records, and notifies the affected subsystems.
 
 use super::Node;
 use crate::allotment::Allotment;
@@ -8,8 +8,8 @@ use crate::event::{Event, EventKind};
 use crate::io::Output;
 use crate::message::Message;
 use crate::protocol::body::{self, NodeBody};
-use crate::protocol::support::{has_support, with_support};
-use crate::records::{Merged, RightsError, Staged, View, order};
+use crate::protocol::support::{has_roster_support, with_roster_support};
+use crate::records::{MergeOutcome, RightsError, StagedRecord, View, processing_order};
 use crate::summary::Summary;
 use orbweave_model::plant::{self, Plant};
 use orbweave_model::{Hash, Namespace, NodeId, PublicKey, WorkloadName, limit};
@@ -18,73 +18,73 @@ use orbweave_state::record::{Record, RecordId, RecordKind, Scope};
 use orbweave_state::sync::WireVersion;
 use orbweave_trust::{Applied, TrustStatement};
 
-/// How a record came: news that did not come by gossip is published to it.
+/// How a record reached this node. New records that did not arrive by gossip are passed on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Way {
+pub(super) enum RecordSource {
     Gossip,
     Direct,
-    /// From a node of another zone.
+    /// From a node in another zone.
     Remote,
-    /// From a node on scheduled links, which sends it to its hosts alone.
+    /// From a node on scheduled links, which sends records only to its hosts.
     Scheduled,
 }
 
-/// A message with a record that its reader should not wait for, if it is short enough.
-pub(super) fn in_a_datagram(record: &Record) -> Option<Vec<u8>> {
+/// Encodes a record as a datagram for immediate delivery. Returns `None` if it is too large.
+pub(super) fn encode_datagram(record: &Record) -> Option<Vec<u8>> {
     let bytes = Message::Record(record.bytes()).encode();
     (bytes.len() <= limit::DATAGRAM_BYTES_MAX).then_some(bytes)
 }
 
 impl Node {
-    /// Records from a peer, in any order.
-    pub(super) fn take_all(&mut self, envelopes: Vec<Vec<u8>>, way: Way) {
+    /// Verifies and ingests records from a peer. They may be in any order.
+    pub(super) fn ingest_records(&mut self, envelopes: Vec<Vec<u8>>, source: RecordSource) {
         let mut records: Vec<Record> = Vec::new();
         for bytes in envelopes {
-            // A record that is here already need not be verified again: gossip brings many copies.
+            // Do not verify a record that is already stored: gossip delivers many duplicates.
             let is_unknown = |id: &RecordId, digest: &Hash| {
                 self.records.store().get(id).is_none_or(|held| held.digest() != *digest)
             };
             match Record::open_if(&bytes, self.ctx.mesh, &*self.ctx.check, is_unknown) {
                 Ok(Some(record)) => records.push(record),
                 Ok(None) => {}
-                Err(error) => self.on_refused(None, error.to_string()),
+                Err(error) => self.on_record_rejected(None, error.to_string()),
             }
         }
-        records.sort_by_key(|r| order(r.id().kind));
+        records.sort_by_key(|r| processing_order(r.id().kind));
         for record in records {
-            self.take(record, way);
+            self.ingest_record(record, source);
         }
     }
 
-    fn take(&mut self, record: Record, way: Way) {
+    fn ingest_record(&mut self, record: Record, source: RecordSource) {
         let RecordId { kind, ref key, author } = *record.id();
         let is_own = author == self.ctx.me.into();
         if kind == RecordKind::NODE {
             if is_own {
-                return self.meet_own_record(&record);
+                return self.on_own_node_record(&record);
             }
-            self.remind(&record);
+            self.report_other_incarnation(&record);
         }
         if kind == RecordKind::ROSTER {
-            self.remind_by_roster(&record);
+            self.check_roster_incarnation(&record);
         }
-        if !self.records.is_news(&self.ctx, &record) {
+        if !self.records.is_newer_than_known(&self.ctx, &record) {
             return;
         }
-        if way == Way::Remote && kind != RecordKind::NODE && kind.scope() == Scope::Zone {
+        if source == RecordSource::Remote && kind != RecordKind::NODE && kind.scope() == Scope::Zone {
             return;
         }
         if let Err(why) = self.authorise(&record) {
-            return self.on_refused(Some(author), why.to_string());
+            return self.on_record_rejected(Some(author), why.to_string());
         }
-        if self.is_of_another_zone(&record) || self.records.hold_back(&self.ctx, &record) {
+        if self.intercept_remote_node_record(&record) || self.records.hold_back(&self.ctx, &record) {
             return;
         }
-        // Own records of a life that this store forgot would win over new ones.
+        // This node's own records from a lost incarnation would otherwise override newer ones.
         if is_own {
             self.ctx.hlc.observe(record.hlc());
             if kind == RecordKind::VOTE {
-                return self.contradict_votes(key);
+                return self.override_stale_votes(key);
             }
             if kind == RecordKind::ROSTER {
                 self.adopt_roster(&record);
@@ -93,64 +93,65 @@ impl Node {
                 && let Ok(name) = key.parse::<WorkloadName>()
                 && self.agent.claim_of(&name).encode() != record.body()
             {
-                return self.agent.contradict(&self.ctx, &name);
+                return self.agent.correct_claim(&self.ctx, &name);
             }
             let held = self.records.store().get(record.id());
             let is_same = held.is_some_and(|held| held.body() == record.body());
-            if !is_same && self.zones.contradict(kind, key) {
+            if !is_same && self.zones.override_conflicting_record(kind, key) {
                 return;
             }
         }
-        if let Some(Merged { is_news, .. }) = self.records.accept(&mut self.ctx, &record) {
+        if let Some(MergeOutcome { is_update: is_news, .. }) = self.records.accept(&mut self.ctx, &record) {
             self.index(&record);
-            if is_news && !self.is_intermittent() {
-                self.pass_on(&record, way);
+            if is_news && !self.is_on_scheduled_links() {
+                self.propagate(&record, source);
             }
         }
     }
 
-    /// Whether a record's author may publish it.
+    /// Checks that a record's author may publish it.
     pub(super) fn authorise(&self, record: &Record) -> Result<(), RightsError> {
         let view = View { authority: &self.authority, nodes: &self.nodes, zones: &self.zones };
         view.authorise(&self.ctx, record)
     }
 
-    /// Tells others what is new.
-    fn pass_on(&mut self, record: &Record, way: Way) {
+    /// Propagates a newly received record to other nodes.
+    fn propagate(&mut self, record: &Record, source: RecordSource) {
         self.with_sync(|sync, ctx, view| sync.spread_remote(ctx, view, record));
-        if way == Way::Gossip {
+        if source == RecordSource::Gossip {
             return;
         }
-        if way == Way::Remote && self.gossip {
+        if source == RecordSource::Remote && self.gossip_enabled {
             self.relay(record);
         }
         self.with_sync(|sync, ctx, view| sync.spread(ctx, view, record));
-        if way == Way::Scheduled {
+        if source == RecordSource::Scheduled {
             self.push_to_placers(record);
         }
     }
 
-    /// A node record of another zone is not for this one, but tells of which zone its author is.
-    fn is_of_another_zone(&mut self, record: &Record) -> bool {
+    /// Returns whether `record` is a node record from another zone. Such a record is not stored, but its
+    /// author's zone is noted.
+    fn intercept_remote_node_record(&mut self, record: &Record) -> bool {
         if record.id().kind != RecordKind::NODE {
             return false;
         }
-        let Ok(body) = NodeBody::of(record) else { return false };
+        let Ok(body) = NodeBody::from_record(record) else { return false };
         if body.info.zone == self.info.zone {
             return false;
         }
-        self.on_stranger(record.id().author.into(), &body.info.zone, &body.info.certificate);
+        self.on_remote_node_record(record.id().author.into(), &body.info.zone, &body.info.certificate);
         true
     }
 
-    /// What the node derives from a record that holds now.
+    /// Updates the node's derived state from a record that is now in effect.
     pub(crate) fn index(&mut self, record: &Record) {
         let RecordId { kind, key, author } = record.id();
         let node = NodeId::from(*author);
         match *kind {
             RecordKind::NODE => {
-                if let Ok(body) = NodeBody::of(record) {
-                    self.note_release(node, body.has_rosters);
+                if let Ok(body) = NodeBody::from_record(record) {
+                    self.set_roster_support(node, body.supports_rosters);
                     self.on_node_info(node, &body, record.hlc().wall);
                 }
             }
@@ -167,28 +168,28 @@ impl Node {
             }
             RecordKind::SUMMARY => {
                 if let Ok(summary) = record.read(Summary::decode) {
-                    self.note_release(node, has_support(record.body()));
+                    self.set_roster_support(node, has_roster_support(record.body()));
                     self.on_summary(node, summary);
                 }
             }
             RecordKind::ALLOTMENT => {
                 if let (Ok(name), Ok(allotment)) = (key.parse(), record.read(Allotment::decode)) {
-                    self.with_zones(|zones, ctx, _| zones.on_allotment(ctx, &name, node, allotment));
+                    self.with_zones(|zones, ctx, _| zones.on_assignment_record(ctx, &name, node, allotment));
                 }
             }
             RecordKind::CERTIFICATE if *key == self.ctx.me.to_string() => self.adopt_renewal(record.body()),
-            _ => self.review_rivals(record.id()),
+            _ => self.resolve_conflicts(record.id()),
         }
     }
 
-    /// Forgets what a record said that no longer holds.
+    /// Removes the derived state of a record that is no longer in effect.
     pub(crate) fn unindex(&mut self, id: &RecordId) {
         let node = NodeId::from(id.author);
         match id.kind {
             RecordKind::NODE => {
                 self.nodes.remove(&node);
-                self.released.remove(&node);
-                self.links.forget_plan(node);
+                self.legacy_nodes.remove(&node);
+                self.links.remove_plan(node);
                 self.partition.on_found(node);
                 self.enqueue_claims_of(node);
                 if node != self.ctx.me {
@@ -204,28 +205,29 @@ impl Node {
             RecordKind::SUMMARY => {
                 self.zones.drop_summary(node);
                 if !self.nodes.contains_key(&node) {
-                    self.released.remove(&node);
+                    self.legacy_nodes.remove(&node);
                 }
             }
             RecordKind::ALLOTMENT => {
                 if let Ok(name) = id.key.parse::<WorkloadName>() {
-                    self.with_zones(|zones, ctx, _| zones.drop_allotment(ctx, &name, node));
+                    self.with_zones(|zones, ctx, _| zones.drop_assignment_record(ctx, &name, node));
                 }
             }
-            _ => self.review_rivals(id),
+            _ => self.resolve_conflicts(id),
         }
     }
 
-    fn note_release(&mut self, node: NodeId, has_rosters: bool) {
+    fn set_roster_support(&mut self, node: NodeId, has_rosters: bool) {
         if has_rosters {
-            self.released.remove(&node);
+            self.legacy_nodes.remove(&node);
         } else {
-            self.released.insert(node);
+            self.legacy_nodes.insert(node);
         }
     }
 
-    /// Where several authors may publish a record about one thing, the catalogue chooses anew which of them counts.
-    fn review_rivals(&mut self, id: &RecordId) {
+    /// Re-evaluates which record is in effect, for kinds where several authors may publish under the same
+    /// key.
+    fn resolve_conflicts(&mut self, id: &RecordId) {
         match id.kind {
             RecordKind::WORKLOAD => {
                 if let Ok(name) = id.key.parse::<WorkloadName>() {
@@ -244,99 +246,101 @@ impl Node {
             }
             RecordKind::VOTE | RecordKind::ROSTER | RecordKind::VOTER_ORDER => {
                 if let Ok(name) = id.key.parse::<WorkloadName>() {
-                    self.note_voters(&name);
+                    self.update_voters(&name);
                 }
             }
-            // The driver looks at what workloads may use whenever routes change.
+            // The driver rechecks which secrets workloads may use whenever routes change.
             RecordKind::SECRET => self.ctx.emit(Output::RoutesChanged),
             _ => {}
         }
     }
 
-    /// Signs and stages a record: it is visible to all once it is durable.
+    /// Signs and stages a record. It becomes visible once it is durable.
     pub(crate) fn publish(&mut self, kind: RecordKind, key: &str, body: Vec<u8>, after: Vec<AfterCommit>) {
         if let Some(record) = self.sign(kind, key, body) {
             self.stage(record, after);
         }
     }
 
-    /// The same for what this node holds of a workload. Where others hold something else, it is news to them though
-    /// this node published it before.
+    /// Signs and stages this node's claim on a workload's slots. If `overrides_stale` is set, peers have a
+    /// different claim, so it is propagated even if this node published it before.
     pub(crate) fn stage_claim(
         &mut self,
         name: &WorkloadName,
         claim: &Claim,
         after: Vec<AfterCommit>,
-        contradicts: bool,
+        overrides_stale: bool,
     ) {
         if let Some(record) = self.sign(RecordKind::CLAIM, name.as_str(), claim.encode()) {
-            self.stage_as(record, after, contradicts);
+            self.stage_with_override(record, after, overrides_stale);
         }
     }
 
-    /// A record that this node signs need not be verified; but it must be readable.
+    /// Signs a record and opens it again. It needs no authorisation, but must be decodable.
     fn sign(&mut self, kind: RecordKind, key: &str, body: Vec<u8>) -> Option<Record> {
         let bytes = self.ctx.sign(kind, key, body);
         match Record::open(&bytes, self.ctx.mesh, &*self.ctx.check) {
             Ok(record) => Some(record),
             Err(error) => {
-                self.on_refused(Some(self.ctx.me.into()), error.to_string());
+                self.on_record_rejected(Some(self.ctx.me.into()), error.to_string());
                 None
             }
         }
     }
 
-    /// Publishes the drafts of the node's parts.
+    /// Signs and stages the draft records produced by the node's subsystems.
     pub(super) fn publish_drafts(&mut self) {
-        while let Some(Draft { kind, key, body, after, contradicts }) = self.ctx.next_draft() {
+        while let Some(Draft { kind, key, body, after_commit: after, is_correction: overrides_stale }) =
+            self.ctx.next_draft()
+        {
             if let Some(record) = self.sign(kind, &key, body) {
-                self.stage_as(record, after, contradicts);
+                self.stage_with_override(record, after, overrides_stale);
             }
         }
     }
 
     pub(super) fn stage(&mut self, record: Record, after: Vec<AfterCommit>) {
-        self.stage_as(record, after, false);
+        self.stage_with_override(record, after, false);
     }
 
-    fn stage_as(&mut self, record: Record, mut after: Vec<AfterCommit>, contradicts: bool) {
+    fn stage_with_override(&mut self, record: Record, mut after: Vec<AfterCommit>, overrides_stale: bool) {
         let early =
             if plant::on(Plant::PromiseBeforePersistence) { std::mem::take(&mut after) } else { Vec::new() };
-        self.records.stage(&mut self.ctx, record, after, contradicts);
-        early.into_iter().for_each(|promise| self.keep(promise));
+        self.records.stage(&mut self.ctx, record, after, overrides_stale);
+        early.into_iter().for_each(|action| self.run_after_commit(action));
     }
 
-    /// A staged record became durable.
-    pub(super) fn make_visible(&mut self, staged: Staged) {
+    /// Applies a staged record that has become durable, and runs its post-commit actions.
+    pub(super) fn make_visible(&mut self, staged: StagedRecord) {
         if let Some(merged) = self.records.on_durable(&self.ctx, &staged) {
             self.on_published(&staged.record, merged);
         }
-        for promise in staged.after {
-            self.keep(promise);
+        for action in staged.after_commit {
+            self.run_after_commit(action);
         }
     }
 
-    /// A record of this node, or one that was handed in here, holds from now on.
-    fn on_published(&mut self, record: &Record, Merged { is_news, is_first }: Merged) {
+    /// Indexes and propagates a durable record that this node authored or that was submitted to it.
+    fn on_published(&mut self, record: &Record, MergeOutcome { is_update: is_news, is_first }: MergeOutcome) {
         self.index(record);
-        let (horizon, is_own) = (self.ctx.horizon(), record.id().author == self.ctx.me.into());
+        let (horizon, is_own) = (self.ctx.max_plausible_time(), record.id().author == self.ctx.me.into());
         if is_own && record.hlc().wall > horizon && self.ctx.hlc.last().wall <= horizon {
-            // The clock was set right while this was on its way to the disk.
-            self.date_anew(record);
+            // The clock was corrected while the record was being persisted.
+            self.republish_with_current_time(record);
         }
         if is_own && is_first && record.id().kind == RecordKind::NODE {
-            // To links that came up before this node could not introduce itself.
+            // Send the record to peers that linked before this node had one.
             let linked: Vec<NodeId> = self.links.linked().chain(self.links.linked_remote()).collect();
-            linked.into_iter().for_each(|peer| self.introduce_to(peer));
+            linked.into_iter().for_each(|peer| self.send_node_record(peer));
         }
-        if self.is_intermittent() {
+        if self.is_on_scheduled_links() {
             self.send_to_hosts(record);
-            return self.exchange_soon();
+            return self.schedule_exchange();
         }
         if !is_news {
             return;
         }
-        if self.gossip {
+        if self.gossip_enabled {
             self.ctx.emit(Output::Publish { bytes: record.bytes().to_vec() });
         }
         self.push_to_placers(record);
@@ -345,27 +349,28 @@ impl Node {
         self.with_sync(|sync, ctx, view| sync.spread_remote(ctx, view, record));
     }
 
-    /// Sends a claim to the nodes that would place its slots next: they need not wait for gossip or reconciliation.
+    /// Sends a claim to the nodes that would place its slots next, so that they need not wait for gossip or
+    /// reconciliation.
     fn push_to_placers(&mut self, record: &Record) {
         if record.id().kind != RecordKind::CLAIM {
             return;
         }
         let Ok(claim) = body::claim(record) else { return };
-        let Some(bytes) = in_a_datagram(record) else { return };
+        let Some(bytes) = encode_datagram(record) else { return };
         let Ok(name) = record.id().key.parse::<WorkloadName>() else { return };
         let placers = self.placer_view().next_placers(&name, &claim);
         #[cfg(feature = "plants")]
-        let placers = crate::plants::unordered(placers);
+        let placers = crate::defects::maybe_shuffle(placers);
         for to in placers {
             self.ctx.emit(Output::Datagram { to, bytes: bytes.clone() });
         }
     }
 
-    /// Sends a claim of this node, which is on scheduled links, to its hosts before the next exchange: until they
-    /// know of it others offer the slot again.
+    /// Sends a claim of this node, which is on scheduled links, to its hosts ahead of the next exchange.
+    /// Until they have it, other nodes keep offering the slot.
     fn send_to_hosts(&mut self, record: &Record) {
         if record.id().kind == RecordKind::CLAIM
-            && let Some(bytes) = in_a_datagram(record)
+            && let Some(bytes) = encode_datagram(record)
         {
             for to in self.links.hosts().to_vec() {
                 self.ctx.emit(Output::Datagram { to, bytes: bytes.clone() });
@@ -374,40 +379,40 @@ impl Node {
     }
 
     pub(super) fn on_gossip(&mut self, bytes: &[u8]) {
-        self.sync.relayed(bytes);
-        self.take_all(vec![bytes.to_vec()], Way::Gossip);
+        self.sync.cancel_relay(bytes);
+        self.ingest_records(vec![bytes.to_vec()], RecordSource::Gossip);
     }
 
-    /// Takes records whose time has come, drops those that expired, and publishes this node's own anew.
+    /// Ingests postponed records that are due, drops expired records, and refreshes this node's record.
     pub(super) fn tick_records(&mut self) {
         for record in self.records.take_due(&self.ctx) {
-            self.take(record, Way::Direct);
+            self.ingest_record(record, RecordSource::Direct);
         }
         self.drop_expired();
-        self.tell_of_clock();
-        if self.is_intermittent() {
-            self.publish_that_it_lives();
+        self.report_clock_status();
+        if self.is_on_scheduled_links() {
+            self.publish_liveness_if_due();
         } else if self.ctx.now.mono >= self.next_refresh {
             self.publish_node_record();
         }
     }
 
-    /// Publishes anew what this node is.
+    /// Publishes a new version of this node's record.
     pub(crate) fn publish_node_record(&mut self) {
         self.next_refresh = self.refresh_due();
-        self.ctx.own_changed = true;
-        self.links.on_published_news(self.ctx.wall());
-        if !self.is_intermittent() && self.speaks == WireVersion::Current {
-            self.info.lives_ms = Some(self.life_ms());
+        self.ctx.own_entry_dirty = true;
+        self.links.on_liveness_published(self.ctx.wall());
+        if !self.is_on_scheduled_links() && self.wire_version == WireVersion::Current {
+            self.info.lives_ms = Some(self.record_ttl_ms());
         }
         self.info.coordinate = Some(self.links.coordinate()).filter(Coordinate::is_sure);
         let body = self.info.encode_with(self.identity.own);
-        let body = if self.has_rosters() { with_support(&body) } else { body };
+        let body = if self.supports_rosters() { with_roster_support(&body) } else { body };
         let body = self.with_admission_flag(&body);
         self.publish(RecordKind::NODE, &self.ctx.me.to_string(), body, Vec::new());
     }
 
-    fn on_refused(&mut self, author: Option<PublicKey>, why: String) {
+    fn on_record_rejected(&mut self, author: Option<PublicKey>, why: String) {
         let mut event = Event::new(EventKind::RecordRefused, "a record was refused").because(why);
         event.about = author.map(NodeId::from);
         self.ctx.notify(event);

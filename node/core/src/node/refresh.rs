@@ -1,37 +1,41 @@
-//! When a node says again what it is, so that its record does not expire.
+//! Schedules the periodic refresh of a node's record, which keeps the record from expiring.
 //!
-//! Who is alive is for membership to say. A record's life only ends what nobody says any
-//! more, and each refresh travels to every member of the zone: it is long.
+//! Liveness is determined by membership. A record's TTL only removes records that are no longer refreshed,
+//! and each refresh is sent to every member of the zone, so the TTL is long.
 
 use crate::node::Node;
 use orbweave_model::{Mono, NodeId};
 use orbweave_state::store::NODE_RECORD_LIFE;
 use std::time::Duration;
 
-/// What a node on links that are always there asks for as the life of its record.
-pub(crate) const LIFE: Duration = Duration::from_secs(45 * 60);
-/// A node record is renewed after a third of its life.
-const REFRESH: Duration = Duration::from_secs(LIFE.as_secs() / 3);
-/// The same while a member says nothing of its own record's life: its version does not
-/// read what others say of theirs.
-const REFRESH_FOR_PREVIOUS: Duration = Duration::from_secs(NODE_RECORD_LIFE.as_secs() / 3);
+/// The record TTL requested by a node that is not on scheduled links.
+pub(crate) const RECORD_TTL: Duration = Duration::from_secs(45 * 60);
+/// Refresh interval of a node record: a third of its TTL.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(RECORD_TTL.as_secs() / 3);
+/// Refresh interval while any member's record has no TTL field. Such a member runs a version that ignores the
+/// TTL in other records.
+const LEGACY_REFRESH_INTERVAL: Duration = Duration::from_secs(NODE_RECORD_LIFE.as_secs() / 3);
 
 impl Node {
-    /// When this node has to say again what it is.
+    /// Returns when this node must next republish its record.
     pub(crate) fn refresh_due(&self) -> Mono {
-        let previous = self.nodes.values().any(|info| info.lives_ms.is_none());
-        after(self.ctx.now.mono, self.ctx.me, if previous { REFRESH_FOR_PREVIOUS } else { REFRESH })
+        let has_legacy_nodes = self.nodes.values().any(|info| info.lives_ms.is_none());
+        next_refresh_after(
+            self.ctx.now.mono,
+            self.ctx.me,
+            if has_legacy_nodes { LEGACY_REFRESH_INTERVAL } else { REFRESH_INTERVAL },
+        )
     }
 }
 
-/// The next time after this. Each node has times of its own: nodes that were switched on
-/// together would else all refresh at once, for ever.
-fn after(now: Mono, me: NodeId, every: Duration) -> Mono {
-    let every = every.as_nanos() as u64;
+/// Returns the first refresh time after `now`. Each node's phase is derived from its ID, so that nodes
+/// started together do not always refresh simultaneously.
+fn next_refresh_after(now: Mono, me: NodeId, interval: Duration) -> Mono {
+    let interval = interval.as_nanos() as u64;
     let [a, b, c, d, e, f, g, h, ..] = *me.as_bytes();
-    let phase = u64::from_be_bytes([a, b, c, d, e, f, g, h]) % every;
-    let since_last = now.0.wrapping_add(phase) % every;
-    now + Duration::from_nanos(every - since_last)
+    let phase = u64::from_be_bytes([a, b, c, d, e, f, g, h]) % interval;
+    let since_last = now.0.wrapping_add(phase) % interval;
+    now + Duration::from_nanos(interval - since_last)
 }
 
 #[cfg(test)]
@@ -40,14 +44,14 @@ mod tests {
     use orbweave_model::Hash;
 
     #[test]
-    fn nodes_that_start_together_say_again_what_they_are_at_times_of_their_own() {
+    fn nodes_started_together_refresh_at_different_times() {
         let id = |n: u16| NodeId(Hash::of(&n.to_be_bytes()).0);
         let mut slices = [0_u32; 30];
         for n in 0..300 {
-            let first = after(Mono(0), id(n), REFRESH);
-            assert!(first > Mono(0) && first <= Mono(0) + REFRESH);
-            assert_eq!(after(first, id(n), REFRESH), first + REFRESH);
-            slices[(first.0 as usize - 1) * 30 / REFRESH.as_nanos() as usize] += 1;
+            let first = next_refresh_after(Mono(0), id(n), REFRESH_INTERVAL);
+            assert!(first > Mono(0) && first <= Mono(0) + REFRESH_INTERVAL);
+            assert_eq!(next_refresh_after(first, id(n), REFRESH_INTERVAL), first + REFRESH_INTERVAL);
+            slices[(first.0 as usize - 1) * 30 / REFRESH_INTERVAL.as_nanos() as usize] += 1;
         }
         assert!(slices.iter().all(|count| (1..=25).contains(count)), "{slices:?}");
     }

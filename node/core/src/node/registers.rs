@@ -1,102 +1,116 @@
-//! Stores that replicas share, and what they see of the rest of the node.
+//! Connects shared stores to the rest of the node.
 
 use crate::catalogue::Desired;
 use crate::context::Context;
-use crate::durability::extension::Standing;
+use crate::durability::extension::SourceState;
 use crate::durability::{FetchOutcome, StoreEvent};
 use crate::exclusive::{Change, Exclusive};
 use crate::io::{CommandId, Output};
 use crate::letter::Letter;
 use crate::links::Links;
 use crate::node::Node;
-use crate::node::voters::{Members, Sources, output, short_output, sources};
+use crate::node::voters::{Members, Sources, datagram_or_stream, extension_output, sources};
 use crate::register::{STORE_BYTES, StoreRequest};
-use crate::registers::view::{Others, Since, Terms, View, Voters};
+use crate::registers::view::{StoreCreation, StoreLimits, StoreLookup, View, Voters};
 use crate::registers::{Registers, StoreOutput};
-use crate::replica::plan::Copied;
-use crate::voters::repaired_now;
+use crate::replica::plan::CopyResult;
+use crate::voters::voters_after_immediate_repair;
 use crate::{migration, object};
 use orbweave_model::{NodeId, Resources, WorkloadName};
 use std::time::Duration;
 
 impl Node {
-    /// Has shared stores do something, with a view of the rest of the node.
+    /// Calls `act` on the shared stores, with a view of the rest of the node, then propagates the results.
     pub(crate) fn with_registers<T>(
         &mut self,
         act: impl FnOnce(&mut Registers, &mut Context, &View<'_>) -> T,
     ) -> T {
-        let rest = Rest { all: sources!(self), links: &self.links, voters: &self.voters };
-        let result = act(&mut self.registers, &mut self.ctx, &View { others: &rest });
-        for (name, copied) in self.registers.take_copied() {
+        let refs = NodeRefs { sources: sources!(self), links: &self.links, voters: &self.voters };
+        let result = act(&mut self.registers, &mut self.ctx, &View { lookup: &refs });
+        for (name, copied) in self.registers.take_copy_results() {
             match copied {
-                Copied::Prepared => self.leases.on_stores_copied(&mut self.ctx, &name, None),
-                Copied::For(change) => self.leases.on_stores_copied(&mut self.ctx, &name, Some(change)),
-                Copied::CaughtUp => self.voters.on_caught_up(&mut self.ctx, &name),
+                CopyResult::Prepared => self.leases.on_stores_copied(&mut self.ctx, &name, None),
+                CopyResult::ReadyToVote(change) => {
+                    self.leases.on_stores_copied(&mut self.ctx, &name, Some(change))
+                }
+                CopyResult::CaughtUp => self.voters.on_caught_up(&mut self.ctx, &name),
             }
             self.voters.touch(&name);
         }
-        for (user, name) in self.registers.take_outdated() {
-            self.update_user(user, &name);
+        for (user, name) in self.registers.take_outdated_peers() {
+            self.send_roster_to_client(user, &name);
         }
         result
     }
 
-    /// Starts an operation. The end of an upload comes with the nodes that have its bytes.
-    pub(super) fn operate(&mut self, id: CommandId, request: StoreRequest, holders: Option<Vec<NodeId>>) {
+    /// Starts a store operation. When it finishes an upload, `holders` lists the nodes that have the bytes.
+    pub(super) fn start_store_operation(
+        &mut self,
+        id: CommandId,
+        request: StoreRequest,
+        holders: Option<Vec<NodeId>>,
+    ) {
         let has_voters = self.leases.voters(&request.workload).is_some();
         if has_voters && self.remote_voters.note_use(self.ctx.now.mono, &request.workload) {
             self.link_remote_voters();
         }
-        self.with_registers(|registers, ctx, view| registers.operate(ctx, view, id, (request, holders)));
+        self.with_registers(|registers, ctx, view| {
+            registers.start_operation(ctx, view, id, (request, holders))
+        });
     }
 
-    /// An input that concerned shared stores alone: all other parts stay as they are.
-    pub(crate) fn settle_registers(&mut self) {
+    /// Flushes writes and updates the timer after an input that affected only shared stores. Other subsystems
+    /// do not run.
+    pub(crate) fn flush_registers(&mut self) {
         if self.ctx.has_writes() {
             self.flush();
         }
-        if let Some(due) = self.registers.due() {
+        if let Some(due) = self.registers.next_due() {
             self.idle_until = self.idle_until.min(due);
         }
     }
 
-    pub(crate) fn poll_register_letter(&mut self) -> Option<Output> {
-        match self.registers.poll_letter() {
-            Some((to, messages)) => Some(short_output(to, Letter::Registers(messages).encode())),
-            None => self.registers.poll_copy().map(|(to, message)| output(to, &message)),
+    pub(crate) fn poll_register_output(&mut self) -> Option<Output> {
+        match self.registers.poll_messages() {
+            Some((to, messages)) => Some(datagram_or_stream(to, Letter::Registers(messages).encode())),
+            None => self.registers.poll_copy().map(|(to, message)| extension_output(to, &message)),
         }
     }
 
-    /// What jobs and stores take of this node's capacity.
-    pub(super) fn taken_beside_slots(&self) -> Resources {
+    /// Returns the resources that jobs and stores use on this node.
+    pub(super) fn non_slot_usage(&self) -> Resources {
         let jobs = self.worker.in_use();
         // In whole MiB, so that the reported load does not change with every write.
-        let stores = self.registers.memory() >> 20 << 20;
+        let stores = self.registers.memory_bytes() >> 20 << 20;
         Resources { memory_bytes: jobs.memory_bytes.saturating_add(stores), ..jobs }
     }
 
-    /// Who keeps the stores that the replicas of a workload share.
+    /// Returns the voters of a workload's shared stores.
     pub fn store_voters(&self, workload: &WorkloadName) -> Option<&Exclusive> {
         self.leases.voters(workload).filter(|_| self.leases.exclusive(workload).is_none())
     }
 
-    /// The nodes that are to keep them: the first voters, or the current ones after a repair.
+    /// Returns the nodes that should hold a workload's shared stores: the initial voters, or the current ones
+    /// after a repair.
     pub fn choose_store_voters(&self, workload: &WorkloadName) -> Vec<NodeId> {
-        let repaired = self.with_group(workload, |group| (!group.is_dropped).then(|| repaired_now(group)));
+        let repaired = self
+            .with_group(workload, |group| (!group.is_dropped).then(|| voters_after_immediate_repair(group)));
         repaired.flatten().unwrap_or_else(|| self.first_voters(workload, false))
     }
 
-    /// Whether this node votes on them now. One that lost its memory does not before it copied them.
+    /// Returns whether this node currently votes on a workload's shared stores. After state loss it does not
+    /// until it has copied them.
     pub fn votes_on_stores(&self, workload: &WorkloadName) -> bool {
         self.leases.votes_on_stores((self.ctx.me, self.ctx.now.mono), workload).is_some()
     }
 
-    /// How many keys, and bytes, this node keeps of them, if it does.
+    /// Returns the number of keys and bytes that this node holds of a workload's shared stores, if it holds
+    /// any.
     pub fn store_size(&self, workload: &WorkloadName) -> Option<(usize, u64)> {
         self.registers.size(workload)
     }
 
-    /// What to do next about shared stores. Drain it after [`Node::poll_output`].
+    /// Returns the next shared store output for the driver. Drain it after [`Node::poll_output`].
     pub fn poll_store_output(&mut self) -> Option<StoreOutput> {
         loop {
             match self.registers.poll_event()? {
@@ -105,70 +119,81 @@ impl Node {
                 }
                 // A driver that uses this method copies the bytes of objects by itself.
                 StoreEvent::FetchObject(fetch) => self.with_registers(|registers, ctx, _| {
-                    registers.note_object_fetched(ctx, fetch.id, &FetchOutcome::Stored);
+                    registers.record_object_fetched(ctx, fetch.id, &FetchOutcome::Stored);
                 }),
             }
         }
     }
 }
 
-struct Rest<'a> {
-    all: Sources<'a>,
+struct NodeRefs<'a> {
+    sources: Sources<'a>,
     links: &'a Links,
     voters: &'a crate::voters::Voters,
 }
 
-impl Others for Rest<'_> {
+impl StoreLookup for NodeRefs<'_> {
     fn voters(&self, workload: &WorkloadName) -> Option<Voters> {
-        let voters = self.all.leases.voters(workload)?;
+        let voters = self.sources.leases.voters(workload)?;
         Some(Voters { change: voters.change(), nodes: voters.lenders().to_vec() })
     }
 
-    fn votes_by(&self, workload: &WorkloadName) -> Option<Change> {
-        self.all.leases.votes_on_stores((self.all.me, self.all.now), workload)
+    fn local_voter_set(&self, workload: &WorkloadName) -> Option<Change> {
+        self.sources.leases.votes_on_stores((self.sources.me, self.sources.now), workload)
     }
 
-    fn may_use(&self, node: NodeId) -> bool {
-        // Any member may claim that it runs the workload, so to check its claim would guard nothing.
-        node == self.all.me || self.all.nodes.contains_key(&node) || self.links.is_remote(node)
+    fn may_access_stores(&self, node: NodeId) -> bool {
+        // Any member can claim that it runs the workload, so checking its claim would add no protection.
+        node == self.sources.me || self.sources.nodes.contains_key(&node) || self.links.is_remote(node)
     }
 
-    fn as_source(&self, workload: &WorkloadName, to: NodeId, base: Change) -> Option<(Standing, bool)> {
-        Members::new(self.all, workload).group()?.as_source(to, base, self.voters.discarded(workload))
+    fn source_status(
+        &self,
+        workload: &WorkloadName,
+        to: NodeId,
+        base: Change,
+    ) -> Option<(SourceState, bool)> {
+        Members::new(self.sources, workload).group()?.as_source(
+            to,
+            base,
+            self.voters.discarded_term(workload),
+        )
     }
 
     fn may_copy(&self, workload: &WorkloadName, node: NodeId) -> bool {
-        let members = Members::new(self.all, workload);
-        members.group().is_some_and(|group| group.gives_all_to(node, self.voters.discarded(workload)))
+        let members = Members::new(self.sources, workload);
+        members
+            .group()
+            .is_some_and(|group| group.may_send_full_copy_to(node, self.voters.discarded_term(workload)))
     }
 
-    fn terms(&self, workload: &WorkloadName, store: &str) -> Option<Terms> {
+    fn store_limits(&self, workload: &WorkloadName, store: &str) -> Option<StoreLimits> {
         let name = store.split('@').next()?;
-        let uses = &self.all.catalogue.workloads().get(workload)?.uses;
+        let uses = &self.sources.catalogue.workloads().get(workload)?.uses;
         if let Some(container) = object::container_of(name) {
             let bytes_max = uses.mesh_container_bytes(container)?;
-            return Some(Terms { bytes_max, lifetime: None });
+            return Some(StoreLimits { bytes_max, ttl: None });
         }
         if name == migration::LEDGERS {
-            return Some(Terms { bytes_max: STORE_BYTES, lifetime: None });
+            return Some(StoreLimits { bytes_max: STORE_BYTES, ttl: None });
         }
-        // Requests that began before a swap still use the store that they opened.
+        // Requests that started before a provider swap still use the store that they opened.
         let store = uses.mesh_store(name).or(uses.replaced.stores.get(name)).or(uses.stores.get(name))?;
         let lifetime = store.lifetime_ms.map(Duration::from_millis);
-        Some(Terms { bytes_max: store.bytes_max.unwrap_or(STORE_BYTES), lifetime })
+        Some(StoreLimits { bytes_max: store.bytes_max.unwrap_or(STORE_BYTES), ttl: lifetime })
     }
 
     fn is_replaced(&self, workload: &WorkloadName) -> bool {
         // The voters may have changed since the last review.
-        let is_other = |voters: &Exclusive| !voters.lenders().contains(&self.all.me);
-        self.voters.is_replaced(workload) && self.all.leases.voters(workload).is_some_and(is_other)
+        let is_other = |voters: &Exclusive| !voters.lenders().contains(&self.sources.me);
+        self.voters.is_replaced(workload) && self.sources.leases.voters(workload).is_some_and(is_other)
     }
 
-    fn since(&self, workload: &WorkloadName) -> Since {
-        match self.all.catalogue.workloads().get(workload) {
-            Some(desired) if desired.drops_stores => Since::Deleted,
-            Some(Desired { stores: Some(stores), .. }) => Since::Time(stores.since),
-            _ => Since::Unknown,
+    fn stores_created(&self, workload: &WorkloadName) -> StoreCreation {
+        match self.sources.catalogue.workloads().get(workload) {
+            Some(desired) if desired.drops_stores => StoreCreation::Deleted,
+            Some(Desired { stores: Some(stores), .. }) => StoreCreation::Time(stores.since),
+            _ => StoreCreation::Unknown,
         }
     }
 }

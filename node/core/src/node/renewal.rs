@@ -1,10 +1,11 @@
-//! Certificates that grow old: a node that holds an admission key issues new ones
-//! from half of their life on, and they travel as records, so that a node renews
-//! without asking anybody. A node that was away for so long that its own has expired
-//! gets no link and no record: it asks, wherever it would have dialled. A revoked node
-//! gets none.
+//! Certificate renewal.
+//!
+//! A node with an admission key reissues certificates once half of their validity has elapsed. They are
+//! replicated as records, so a node normally renews without sending a request. A node whose certificate
+//! expired while it was offline gets neither links nor records, and requests a renewal from the peers that it
+//! would otherwise dial. Revoked nodes are not renewed.
 
-use crate::common::joined;
+use crate::common::concat_cbor_maps;
 use crate::io::Output;
 use crate::links::Links;
 use crate::node::Node;
@@ -15,59 +16,60 @@ use orbweave_state::sync::WireVersion;
 use orbweave_trust::{Certificate, Roles, SecretKey};
 use std::sync::Arc;
 
-/// The key of a node record that specifies whether the node can renew certificates. Released nodes omit it.
+/// The field of a node record that specifies whether the node can renew certificates. Older releases omit it.
 #[derive(Encode, Decode)]
 #[cbor(map)]
-struct Admits {
+struct AdmissionFlag {
     #[n(30)]
     admits: Option<bool>,
 }
 
 impl Node {
-    /// The body of this node's record, extended by whether it holds a valid admission key.
+    /// Returns the node record `body` extended with whether this node holds a valid admission key.
     pub(crate) fn with_admission_flag(&self, body: &[u8]) -> Vec<u8> {
-        let admits = (self.speaks == WireVersion::Current).then(|| self.can_admit());
-        joined(body, &wire::encode(&Admits { admits }))
+        let admits = (self.wire_version == WireVersion::Current).then(|| self.can_admit());
+        concat_cbor_maps(body, &wire::encode(&AdmissionFlag { admits }))
     }
 
     fn can_admit(&self) -> bool {
         let is_valid = |key: &SecretKey| self.authority.may(&key.public(), Roles::ADMIT, self.ctx.wall());
-        self.admission.as_ref().is_some_and(is_valid)
+        self.admission_key.as_ref().is_some_and(is_valid)
     }
 
-    /// Whether a node of this zone holds a valid admission key. None if its version does not report that.
+    /// Returns whether a node in this zone holds a valid admission key, or `None` if its version does not
+    /// report that.
     #[doc(hidden)]
     pub fn admits(&self, node: NodeId) -> Option<bool> {
         if node == self.ctx.me {
             return Some(self.can_admit());
         }
-        let body = self.records.own(node)?.body();
-        wire::decode_open::<Admits>("a node record", body, limit::RECORD_BYTES_MAX).ok()?.admits
+        let body = self.records.own_node_record(node)?.body();
+        wire::decode_open::<AdmissionFlag>("a node record", body, limit::RECORD_BYTES_MAX).ok()?.admits
     }
 
-    /// The certificates of this zone's nodes.
+    /// Returns the certificates of this zone's nodes.
     #[doc(hidden)]
     pub fn member_certificates(&self) -> impl Iterator<Item = &Certificate> {
         self.nodes.keys().filter_map(|node| self.certificates.get(node)).map(Arc::as_ref)
     }
 
-    /// Issues what is due, where this node may.
+    /// Renews the certificates that are due, if this node has a valid admission key.
     pub(crate) fn tick_renewals(&mut self) {
-        // What is issued under a wrong clock holds for nobody, or for ever.
+        // A certificate issued with a wrong clock would be valid never or far too long.
         if !self.ctx.may_expire() {
             return;
         }
         let now = self.ctx.wall();
-        let Some(issuer) = self.admission.as_ref().map(|key| key.public()) else { return };
-        // Nobody would see what cannot be written, and so it would be issued again and again.
-        if !self.ctx.disk.writes() || !self.authority.may(&issuer, Roles::ADMIT, now) {
+        let Some(issuer) = self.admission_key.as_ref().map(|key| key.public()) else { return };
+        // A renewal that cannot be persisted never becomes visible, and would be reissued endlessly.
+        if !self.ctx.disk.is_writable() || !self.authority.may(&issuer, Roles::ADMIT, now) {
             return;
         }
         let due: Vec<Arc<Certificate>> = self
             .certificates
             .values()
             .filter(|c| self.nodes.contains_key(&c.node))
-            // One that begins later was issued by a clock that was ahead.
+            // A certificate that is not valid yet was issued by a node whose clock was ahead.
             .filter(|c| {
                 (c.renew_from() <= now || c.not_before > now) && !self.authority.is_revoked(&c.node.into())
             })
@@ -76,7 +78,7 @@ impl Node {
             .collect();
         for old in due {
             let successor = old.successor(&self.authority, issuer, now);
-            if let (Ok(renewed), Some(key)) = (successor, &self.admission) {
+            if let (Ok(renewed), Some(key)) = (successor, &self.admission_key) {
                 let body = renewed.issue(key);
                 let hlc = self.ctx.hlc.tick(now);
                 let key_text = old.node.to_string();
@@ -88,7 +90,7 @@ impl Node {
         }
     }
 
-    /// The newest certificate that some issuer made for a node since it joined.
+    /// Returns the newest valid renewal of a node's certificate from any issuer.
     fn newest_renewal(&self, node: NodeId) -> Option<Certificate> {
         self.records
             .store()
@@ -99,20 +101,20 @@ impl Node {
             .max_by_key(|c| c.serial)
     }
 
-    /// Whether this node may only ask for a new certificate.
+    /// Returns whether this node's certificate has expired, so that it may only request a renewal.
     pub(crate) fn may_only_renew(&self) -> bool {
         self.certificates.get(&self.ctx.me).is_some_and(|own| own.expires <= self.ctx.wall())
     }
 
-    /// A peer that was asked answered with a certificate.
+    /// Handles the certificate that a peer sent in response to a renewal request.
     pub(crate) fn on_certified(&mut self, certificate: &[u8]) {
         self.adopt_renewal(certificate);
         if !self.may_only_renew() {
-            self.with_links(Links::dial_all_again);
+            self.with_links(Links::redial_all);
         }
     }
 
-    /// Takes a renewed certificate of its own up.
+    /// Adopts a renewed certificate if it is valid, is for this node, and is newer than the current one.
     pub(crate) fn adopt_renewal(&mut self, body: &[u8]) {
         let Ok(renewed) = Certificate::verify(body, &self.authority, self.ctx.wall(), &*self.ctx.check)
         else {

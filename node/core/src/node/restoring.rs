@@ -1,10 +1,10 @@
-//! What a node knew before it was restarted: the records of its disk.
+//! Restores a node's records from disk after a restart.
 
 use crate::catalogue::CatchUp;
 use crate::io::Output;
 use crate::node::Node;
 use crate::protocol::body::NodeBody;
-use crate::records::order;
+use crate::records::processing_order;
 use crate::workload::WorkloadSpec;
 use orbweave_model::plant::{self, Plant};
 use orbweave_model::{MeshId, NodeId, PublicKey, WorkloadName};
@@ -16,8 +16,8 @@ use std::time::Duration;
 /// How long a restarted node waits for a peer before it relies on the records on its disk.
 const CATCH_UP_TIME: Duration = Duration::from_secs(10);
 
-/// The readable records of the disk, trust first. A byte that rotted costs its
-/// record, which reconciliation brings again.
+/// Opens the persisted records, applies the trust documents to `authority`, and returns the records with
+/// trust documents first. A corrupt record is skipped; reconciliation fetches it again.
 pub(crate) fn restore(
     envelopes: &[Vec<u8>],
     mesh: MeshId,
@@ -26,7 +26,7 @@ pub(crate) fn restore(
 ) -> Vec<Record> {
     let mut records: Vec<Record> =
         envelopes.iter().filter_map(|bytes| Record::open(bytes, mesh, check).ok()).collect();
-    records.sort_by_key(|r| order(r.id().kind));
+    records.sort_by_key(|r| processing_order(r.id().kind));
     for record in records.iter().filter(|r| r.id().kind == RecordKind::TRUST) {
         let _ = authority.apply(record.body(), check);
     }
@@ -34,19 +34,19 @@ pub(crate) fn restore(
 }
 
 impl Node {
-    /// Takes the disk's records in. They were admitted before, so that an expiry
-    /// since then does not count; a revocation does.
-    pub(crate) fn load(&mut self, records: Vec<Record>) {
+    /// Loads the persisted records. They were authorised earlier, so a later expiry is ignored, but a
+    /// revocation is not.
+    pub(crate) fn load_records(&mut self, records: Vec<Record>) {
         for key in self.authority.revoked().copied().collect::<Vec<_>>() {
-            self.records.bar(&mut self.ctx, key);
+            self.records.ban_author(&mut self.ctx, key);
         }
         let is_workload = |r: &Record| r.id().kind == RecordKind::WORKLOAD;
         let (workloads, others): (Vec<_>, Vec<_>) = records.into_iter().partition(is_workload);
-        // What was said in a zone that this node was moved away from is not for this one.
+        // If this node was moved to another zone, discard the records of its previous zone.
         let moved: BTreeSet<PublicKey> = others
             .iter()
             .filter(|r| r.id().kind == RecordKind::NODE && r.id().author != self.ctx.me.into())
-            .filter(|r| NodeBody::of(r).is_ok_and(|body| body.info.zone != self.info.zone))
+            .filter(|r| NodeBody::from_record(r).is_ok_and(|body| body.info.zone != self.info.zone))
             .map(|r| r.id().author)
             .collect();
         // Before other records of the same workloads, so that an older generation never wins in between.
@@ -81,9 +81,9 @@ impl Node {
     }
 
     fn initial_catch_up(&self) -> CatchUp {
-        let has_peers = self.nodes.keys().any(|node| *node != self.ctx.me) || self.zones.is_many();
+        let has_peers = self.nodes.keys().any(|node| *node != self.ctx.me) || self.zones.is_multi_zone();
         let issuer = self.certificates.get(&self.ctx.me).map(|own| own.issuer);
-        let is_founder = self.admission.as_ref().map(SecretKey::public) == issuer;
+        let is_founder = self.admission_key.as_ref().map(SecretKey::public) == issuer;
         match (has_peers, is_founder) {
             (false, true) => CatchUp::Done,
             (false, false) if self.catalogue.workloads().is_empty() => CatchUp::Pending,
@@ -91,7 +91,7 @@ impl Node {
         }
     }
 
-    /// A reconciliation with a peer has finished.
+    /// Marks this node as caught up after a reconciliation with `peer` has finished.
     pub(crate) fn on_reconciled(&mut self, peer: NodeId) {
         // A node on scheduled links has only some of the workloads.
         if self.catalogue.catch_up() != CatchUp::Done && !self.links.is_scheduled(peer) {
@@ -100,7 +100,7 @@ impl Node {
         }
     }
 
-    /// Whether this node knows the mesh's workloads. Until then an unknown route may still exist.
+    /// Returns whether this node knows the mesh's workloads. Until then, an unknown route may still exist.
     #[doc(hidden)]
     pub fn has_caught_up(&self) -> bool {
         match self.catalogue.catch_up() {

@@ -12,7 +12,7 @@ use orbweave_trust::{Roles, TrustStatement};
 use std::collections::BTreeMap;
 
 impl Node {
-    /// Bars a revoked key and forgets all that it said.
+    /// Bans a revoked key and removes all records that it signed.
     pub(crate) fn evict(&mut self, key: PublicKey) {
         let store = self.records.store();
         let revoked_at = || {
@@ -23,8 +23,8 @@ impl Node {
             dates.min().unwrap_or_default()
         };
         self.catalogue.adopt_orphans(&self.authority, revoked_at);
-        for id in self.records.bar(&mut self.ctx, key) {
-            // An orphan stays on the disk.
+        for id in self.records.ban_author(&mut self.ctx, key) {
+            // The record of an orphaned workload stays on disk.
             let known = id.key.parse().ok().filter(|name| self.catalogue.is_orphan(name));
             let orphan = known.and_then(|name| self.catalogue.workloads().get(&name));
             if orphan.is_none_or(|orphan| *orphan.record.id() != id) {
@@ -34,14 +34,14 @@ impl Node {
         }
         let peer = NodeId::from(key);
         if peer == self.ctx.me {
-            // A known revocation always stops the work.
+            // This node's own key was revoked, which always stops its work.
             return self.on_leave();
         }
         self.membership.forget(peer);
-        self.ctx.clock.forget(peer);
+        self.ctx.clock.remove_peer(peer);
         self.links.evict(peer);
         self.ctx.emit(Output::Evict { peer });
-        // A publisher's revocation stops what it released.
+        // Revoking a publisher stops the workloads that run its releases.
         for name in self.catalogue.workloads().keys().cloned().collect::<Vec<_>>() {
             self.with_catalogue(|catalogue, ctx, view| catalogue.review_workload(ctx, view, &name));
         }
@@ -49,20 +49,20 @@ impl Node {
         self.with_catalogue(Catalogue::review_quotas);
     }
 
-    /// Why a revocation stopped a workload, and how to start it again.
+    /// Returns why a revocation stopped a workload, and how to start it again.
     #[doc(hidden)]
     pub fn stop_reason(&self, name: &WorkloadName) -> Option<&str> {
         let desired = self.catalogue.workloads().get(name).filter(|desired| desired.revoked.is_some())?;
         desired.release.as_ref().err().map(String::as_str)
     }
 
-    /// Whether the mesh keeps stores or exclusive data for a workload.
+    /// Returns whether the mesh holds stores or exclusive data for a workload.
     #[doc(hidden)]
     pub fn has_data(&self, name: &WorkloadName) -> bool {
         self.catalogue.workloads().get(name).is_some_and(Desired::has_data)
     }
 
-    /// The winning record of each workload, cordon, quota and secret.
+    /// Returns the winning record of each workload, cordon, quota and secret.
     #[doc(hidden)]
     pub fn winning_records(&self) -> Vec<&Record> {
         let mut best: BTreeMap<(RecordKind, &str), (u64, &Record)> = BTreeMap::new();

@@ -1,23 +1,24 @@
-//! What secrets see of the node.
+//! Exposes the node state that secret handling needs.
 
 use crate::node::Node;
 use crate::secrets::Secrets;
 use orbweave_model::WorkloadName;
 
 impl Node {
-    /// Which secrets there are, and who may have them.
+    /// Returns a view of the existing secrets and of which nodes may receive them.
     pub fn secrets(&self) -> Secrets<'_> {
         Secrets {
             ctx: &self.ctx,
             store: self.records.store(),
             authority: &self.authority,
             catalogue: &self.catalogue,
-            own: &self.info,
+            own_info: &self.info,
             nodes: &self.nodes,
         }
     }
 
-    /// The signed ticket of a job that this node works for: its claim to that job's secrets.
+    /// Returns the signed ticket of a job for which this node is a worker. The ticket entitles the node to
+    /// the job's secrets.
     pub fn worker_ticket(&self, job: &WorkloadName) -> Option<&[u8]> {
         self.worker.ticket(job)
     }

@@ -1,7 +1,7 @@
-//! How a node begins, and goes on with what its disk gave back.
+//! Node startup: creates a node from its configuration and persisted state.
 
 use super::reachability::AddressChanges;
-use super::{Node, NodeConfig, Own, Restored, StartError, refresh, restoring};
+use super::{Node, NodeConfig, PersistedNodeState, Restored, StartError, refresh, restoring};
 use crate::agent::Agent;
 use crate::catalogue::Catalogue;
 use crate::context::Context;
@@ -15,7 +15,7 @@ use crate::links::Links;
 use crate::messages::Messages;
 use crate::node_info::NodeInfo;
 use crate::partition::PartitionDetector;
-use crate::placer::{Placer, SETTLE};
+use crate::placer::{Placer, SETTLE_TIME};
 use crate::reconcile::ReconcileQueue;
 use crate::records::Records;
 use crate::registers::Registers;
@@ -34,8 +34,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 impl Node {
-    /// Makes a node of what it is and of what its disk gave back. Its records
-    /// (who it is, what it holds) are said once they were reported durable.
+    /// Creates a node from its configuration and persisted state. Its node record and claims are published
+    /// once the driver reports them durable.
     pub fn new(config: NodeConfig, restored: Restored, now: Now) -> Result<Self, StartError> {
         Self::with_entries(config, restored, &mut std::iter::empty(), now)
     }
@@ -52,11 +52,11 @@ impl Node {
         let me = config.key.node_id();
         let (mesh, genesis) = Genesis::verify(&config.genesis, None, &*config.check)?;
         let mut authority = Authority::new(mesh, genesis);
-        let own: Own = match &restored.own {
+        let own: PersistedNodeState = match &restored.own {
             Some(bytes) => {
                 wire::decode_open("the node's own entry", bytes, usize::MAX).map_err(StartError::Own)?
             }
-            None => Own::default(),
+            None => PersistedNodeState::default(),
         };
         let mut guard = match &own.guard {
             Some(bytes) => RollbackGuard::decode(bytes).map_err(StartError::Own)?,
@@ -67,20 +67,20 @@ impl Node {
         }
         let moved = own.guard.iter().flat_map(|_| guard.entries()).map(Write::from).collect::<Vec<_>>();
         let records = restoring::restore(&restored.records, mesh, &mut authority, &*config.check);
-        // Whatever this node wrote down lies in its past, also if its clock forgot.
+        // Everything that this node persisted lies in the past, even if its clock was reset.
         let written = records.iter().filter(|r| r.id().author == me.into()).map(|r| r.hlc()).max();
         let mut clock = Clock::new(written.map_or(own.hlc.wall, |w| w.wall.max(own.hlc.wall)));
-        // With an expired one it may only renew; what it was given before, it may resume.
+        // An expired certificate is accepted: the node can then only renew it and resume its earlier work.
         let verify =
             |wall| Certificate::verify_for_renewal(&config.certificate, &authority, wall, &*config.check);
         let certificate = match verify(clock.read(now.wall)) {
             Err(CertificateError::NotYetValid { not_before, .. }) => {
-                clock.raise(not_before);
+                clock.raise_floor(not_before);
                 verify(clock.read(now.wall))?
             }
             verified => verified?,
         };
-        clock.begin(certificate.not_before);
+        clock.set_joined_at(certificate.not_before);
         clock.start(now.wall);
         if certificate.node != me {
             return Err(StartError::OtherNode(certificate.node));
@@ -90,7 +90,7 @@ impl Node {
         let generation = own.generation.saturating_add(1);
         let mut membership_seed = [0; 32];
         rng.fill_bytes(&mut membership_seed);
-        // Another in each life: what peers remember of an earlier one no longer counts.
+        // Use a new value in each incarnation, so that peers' state about an earlier one does not apply.
         let store = Store::new(rng.next_u64());
         let membership = Membership::new(
             MembershipConfig { me, generation, seed: membership_seed, timing: config.timing.clone() },
@@ -110,29 +110,29 @@ impl Node {
             certificate: config.certificate.into(),
             version: config.version,
             lives_ms: if scheduled {
-                // Dark for long, and known for as long as the longest darkness that is planned for.
+                // The record must outlive the longest planned dark period.
                 Some(authority.genesis().partition_max_ms)
             } else {
-                (config.speaks == WireVersion::Current).then_some(refresh::LIFE.as_millis() as u64)
+                (config.speaks == WireVersion::Current).then_some(refresh::RECORD_TTL.as_millis() as u64)
             },
             plan: config.plan,
             denies: (!config.denies.is_empty()).then_some(config.denies),
             coordinate: None,
             left: None,
         };
-        let life = (config.speaks == WireVersion::Current)
+        let incarnation = (config.speaks == WireVersion::Current)
             .then(|| Life { number: rng.next_u64(), began: clock.read(now.wall) });
-        let identity = Identity::new(own.lives.clone().unwrap_or_default(), life, generation);
+        let identity = Identity::new(own.incarnations.clone().unwrap_or_default(), incarnation, generation);
         let hlc = HlcClock::after(written.unwrap_or_default().max(own.hlc));
         let mut ctx = Context::new((config.key, mesh), config.check, rng, (now, clock, hlc));
         moved.into_iter().for_each(|write| ctx.write(write));
         let registers = Registers::new(&mut ctx);
         let mut node = Self {
             ctx,
-            admission: config.admission,
+            admission_key: config.admission,
             info,
-            speaks: config.speaks,
-            gossip: config.gossip,
+            wire_version: config.speaks,
+            gossip_enabled: config.gossip,
             authority,
             identity,
             records: Records::new(store),
@@ -143,7 +143,7 @@ impl Node {
             registers,
             voters: Default::default(),
             remote_voters: Default::default(),
-            released: Default::default(),
+            legacy_nodes: Default::default(),
             membership,
             links: Links::new(now.mono),
             zones: Zones::new(config.timing),
@@ -161,14 +161,14 @@ impl Node {
             next_tick: now.mono,
             idle_until: now.mono,
         };
-        node.load(records);
+        node.load_records(records);
         node.restore_votes();
         node.restore_entries(&mut restored.entries.into_iter().chain(entries));
-        // Most nodes come back where they were.
+        // Most nodes restart at the same network location.
         node.links
             .set_coordinate(node.nodes.get(&me).and_then(|before| before.coordinate).unwrap_or_default());
         if node.nodes.keys().any(|n| *n != me) {
-            node.placer.pause(now.mono, SETTLE);
+            node.placer.pause(now.mono, SETTLE_TIME);
         }
         node.publish_node_record();
         node.with_agent(|agent, ctx, catalogue| agent.resume(ctx, catalogue));

@@ -1,4 +1,4 @@
-//! Records that people hand in: verified wholly before anything is promised.
+//! Validates records submitted by users. A record is fully verified before it is acknowledged.
 
 use crate::context::AfterCommit;
 use crate::io::CommandId;
@@ -14,11 +14,13 @@ use orbweave_trust::{Release, ReleaseError, RollbackGuard};
 /// Why a submitted record is refused. Nothing was changed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SubmitError {
-    #[error("it is dated ahead of this node's clock: set the clock of the machine that signed it")]
+    #[error(
+        "the record's timestamp is ahead of this node's clock: set the clock of the machine that signed it"
+    )]
     FromTheFuture,
-    #[error("{what} is here already: read it and try again")]
+    #[error("{what} already exists: read it and try again")]
     Outdated { what: &'static str },
-    #[error("a newer specification of this workload is here already: read it and try again")]
+    #[error("a newer specification of this workload already exists: read it and try again")]
     OldGeneration,
     #[error(
         "the name {name} belongs to {what} in namespace {owner}, and names are unique in a mesh: choose another \
@@ -31,10 +33,11 @@ pub(crate) enum SubmitError {
     StoppedWithOtherRelease { name: WorkloadName },
     #[error("{name} is {why}")]
     Revoked { name: WorkloadName, why: String },
-    #[error("{name} is exclusive, and stays so, also when it was deleted: choose another name")]
+    #[error("{name} is exclusive and must remain so, even after deletion: choose another name")]
     StaysExclusive { name: WorkloadName },
     #[error(
-        "{name} was not exclusive, and some of it may still run, also when it was deleted: choose another name"
+        "{name} was not exclusive, and some of its replicas may still be running, even after deletion: \
+         choose another name"
     )]
     WasNotExclusive { name: WorkloadName },
     #[error(
@@ -43,8 +46,8 @@ pub(crate) enum SubmitError {
     )]
     NotCaughtUp { name: WorkloadName },
     #[error(
-        "{name} has stores in the mesh, of which this command knows nothing: use an `orbweave` of this \
-                 node's version"
+        "{name} has stores in the mesh, which this version of the command does not support: use an \
+         `orbweave` of this node's version"
     )]
     StoresOmitted { name: WorkloadName },
     #[error(transparent)]
@@ -62,23 +65,27 @@ pub(crate) enum SubmitError {
 }
 
 impl Node {
-    /// A person hands in a record: it is verified wholly before anything is promised.
+    /// Handles a record submitted by a user. The record is fully verified and persisted before it is
+    /// acknowledged.
     pub(crate) fn on_submit(&mut self, id: CommandId, bytes: &[u8]) {
-        if let Err(why) = self.ctx.disk.refusal() {
-            return self.ctx.reply(id, Err(format!("{why}: make room there, or hand it in at another node")));
+        if let Err(why) = self.ctx.disk.check_writable() {
+            return self.ctx.reply(
+                id,
+                Err(format!("{why}: free up disk space on that node, or submit to another node")),
+            );
         }
         if Record::peek_kind(bytes) == Some(RecordKind::JOB) {
             return self.with_jobs(|jobs, ctx, view| jobs.submit(ctx, view, id, bytes));
         }
-        match self.examine(bytes) {
+        match self.validate_submission(bytes) {
             Ok(record) => self.stage(record, vec![AfterCommit::Reply(id)]),
             Err(why) => self.ctx.reply(id, Err(why.to_string())),
         }
     }
 
-    /// Whether a specification may follow the one that is known. It must be newer: whoever read an
-    /// older one would undo what others said since.
-    fn may_follow(&self, record: &Record, spec: &WorkloadSpec) -> Result<(), SubmitError> {
+    /// Checks that a specification may replace the known one. Its generation must be higher, or an update
+    /// based on a stale read would undo later changes.
+    fn validate_update(&self, record: &Record, spec: &WorkloadSpec) -> Result<(), SubmitError> {
         let name = record.id().key.parse::<WorkloadName>()?;
         let Some(known) = self.catalogue.workloads().get(&name).map(|desired| &desired.spec) else {
             return Ok(());
@@ -87,11 +94,11 @@ impl Node {
         if !same && spec.generation <= known.generation {
             return Err(SubmitError::OldGeneration);
         }
-        self.may_be_as_exclusive(&name, spec)
+        self.validate_exclusivity(&name, spec)
     }
 
     /// Refuses a specification that would take over a name, and its data, from another namespace.
-    fn may_take_name(&self, name: &WorkloadName, spec: &WorkloadSpec) -> Result<(), SubmitError> {
+    fn validate_name_ownership(&self, name: &WorkloadName, spec: &WorkloadSpec) -> Result<(), SubmitError> {
         let Some(known) = self.catalogue.workloads().get(name) else { return Ok(()) };
         let Some(owner) = known.owner().filter(|owner| *owner != spec.namespace()) else { return Ok(()) };
         let what = if known.spec.deleted { "the kept data of a deleted workload" } else { "a workload" };
@@ -102,9 +109,10 @@ impl Node {
         Err(SubmitError::NameTaken { name: name.clone(), what, owner: owner.clone(), or_free })
     }
 
-    /// Validates a submitted specification's name and release. None if it is deleted or stopped.
+    /// Validates a submitted specification's name and release, and returns the release, or `None` if the
+    /// workload is deleted or stopped.
     ///
-    /// A release that is deployed already stays acceptable after it or its publisher's delegation expires.
+    /// A release that is already deployed stays acceptable after it or its publisher's delegation expires.
     pub(crate) fn release_to_run(
         &self,
         name: &WorkloadName,
@@ -113,7 +121,7 @@ impl Node {
         if spec.deleted {
             return Ok(None);
         }
-        self.may_take_name(name, spec)?;
+        self.validate_name_ownership(name, spec)?;
         let known = self.catalogue.workloads().get(name);
         let stopped = known.and_then(|known| known.spec.before_stop());
         let is_deployed = |release: &[u8]| {
@@ -154,10 +162,12 @@ impl Node {
         verify(&spec.release, authority, self.catalogue.guard(), now, check).map(Some).map_err(Into::into)
     }
 
-    /// Exclusive work keeps its lease, and its voters but for those that follow them, also over a
-    /// deletion: two sets of voters could lend one slot to two nodes, and what ran on several nodes
-    /// before may still run.
-    pub(crate) fn may_be_as_exclusive(
+    /// Checks that a specification keeps a workload's exclusivity and lease duration, and changes its voters
+    /// only by handover.
+    ///
+    /// This applies even after deletion: two voter sets could grant one slot to two nodes, and replicas of a
+    /// non-exclusive workload may still be running.
+    pub(crate) fn validate_exclusivity(
         &self,
         name: &WorkloadName,
         spec: &WorkloadSpec,
@@ -175,12 +185,12 @@ impl Node {
         }
     }
 
-    /// The stores that replicas share keep their voters, but for those that follow them: others would know
-    /// nothing of what is in them.
-    fn may_keep_stores(&self, record: &Record, spec: &WorkloadSpec) -> Result<(), SubmitError> {
-        let body = WorkloadBody::of(record)?;
+    /// Checks that a specification changes the voters of shared stores only by handover. Unrelated voters
+    /// would not have the data.
+    fn validate_store_voters(&self, record: &Record, spec: &WorkloadSpec) -> Result<(), SubmitError> {
+        let body = WorkloadBody::from_record(record)?;
         let name = record.id().key.parse::<WorkloadName>()?;
-        // A second first generation would replace stores that this node has not heard of yet.
+        // A second first generation would replace stores that this node does not know of yet.
         if body.stores.is_some() && !self.wants(&name) && !self.has_caught_up() {
             return Err(SubmitError::NotCaughtUp { name });
         }
@@ -196,7 +206,7 @@ impl Node {
         }
     }
 
-    fn examine(&mut self, bytes: &[u8]) -> Result<Record, SubmitError> {
+    fn validate_submission(&mut self, bytes: &[u8]) -> Result<Record, SubmitError> {
         let record = Record::open(bytes, self.ctx.mesh, &*self.ctx.check)?;
         if record.hlc().wall > self.ctx.wall() + limit::CLOCK_AHEAD_MAX {
             return Err(SubmitError::FromTheFuture);
@@ -204,20 +214,20 @@ impl Node {
         let view = View { authority: &self.authority, nodes: &self.nodes, zones: &self.zones };
         view.authorise_submission(&self.ctx, &record)?;
         if record.id().kind == RecordKind::WORKLOAD {
-            let spec = WorkloadBody::of(&record)?.spec.clone();
-            self.may_follow(&record, &spec)?;
-            self.may_keep_stores(&record, &spec)?;
+            let spec = WorkloadBody::from_record(&record)?.spec.clone();
+            self.validate_update(&record, &spec)?;
+            self.validate_store_voters(&record, &spec)?;
             let name = record.id().key.parse::<WorkloadName>()?;
             self.release_to_run(&name, &spec)?;
         }
         if self.records.is_outdated(&self.ctx, &record) {
             let what = match record.id().kind {
                 RecordKind::WORKLOAD => "a newer specification of this workload",
-                _ => "something newer about the same",
+                _ => "a newer version of this record",
             };
             return Err(SubmitError::Outdated { what });
         }
-        // Whoever got no answer asks again: the same words are taken again.
+        // A client that got no response retries, so an identical record is accepted again.
         Ok(record)
     }
 }

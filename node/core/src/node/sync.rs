@@ -1,11 +1,11 @@
-//! Reconciliation and rumours, and what they see of the rest of the node.
+//! Connects reconciliation and gossip to the rest of the node.
 
 use crate::context::Context;
 use crate::io::SyncId;
 use crate::links::Links;
 use crate::node::Node;
-use crate::sync::view::{Others, View};
-use crate::sync::{Heard, Sync};
+use crate::sync::view::{PeerLinks, View};
+use crate::sync::{FrameOutcome, Sync};
 use crate::zone::GATEWAYS;
 use crate::zones::Zones;
 use orbweave_model::NodeId;
@@ -15,7 +15,7 @@ use orbweave_state::sync::Step;
 
 impl Node {
     pub(crate) fn with_sync<T>(&mut self, act: impl FnOnce(&mut Sync, &mut Context, &View<'_>) -> T) -> T {
-        let rest = Rest {
+        let refs = NodeRefs {
             links: &self.links,
             membership: &self.membership,
             zones: &self.zones,
@@ -23,83 +23,86 @@ impl Node {
         };
         let view = View {
             store: self.records.store(),
-            speaks: self.speaks,
-            gossip: self.gossip,
-            is_scheduled: self.is_intermittent(),
-            others: &rest,
+            wire_version: self.wire_version,
+            gossip: self.gossip_enabled,
+            is_scheduled: self.is_on_scheduled_links(),
+            peers: &refs,
         };
         act(&mut self.sync, &mut self.ctx, &view)
     }
 
-    /// Begins a reconciliation with this peer.
+    /// Starts a reconciliation with `peer`.
     pub(crate) fn sync_with(&mut self, peer: NodeId) {
-        if self.is_intermittent() {
-            return self.exchange_soon();
+        if self.is_on_scheduled_links() {
+            return self.schedule_exchange();
         }
-        self.with_sync(|sync, ctx, view| sync.begin(ctx, view, peer));
+        self.with_sync(|sync, ctx, view| sync.start(ctx, view, peer));
     }
 
     pub(crate) fn on_sync_frame(&mut self, id: SyncId, bytes: &[u8]) {
-        let heard = self.with_sync(|sync, ctx, view| sync.on_frame(ctx, view, id, bytes));
-        let Some(step) = self.take_step(id, heard) else { return };
+        let outcome = self.with_sync(|sync, ctx, view| sync.on_frame(ctx, view, id, bytes));
+        let Some(step) = self.apply_sync_step(id, outcome) else { return };
         if step.scope_due {
-            let concerns = self.concerns_of(id.peer);
-            let heard = self.with_sync(|sync, ctx, view| sync.give(ctx, view, id, &concerns));
-            self.take_step(id, heard);
+            let relevant = self.records_relevant_to(id.peer);
+            let outcome =
+                self.with_sync(|sync, ctx, view| sync.send_relevant_records(ctx, view, id, &relevant));
+            self.apply_sync_step(id, outcome);
         } else if step.answer_due {
-            // What the peer sent counts before it is answered: what it made stale is not sent.
-            let heard = self.with_sync(|sync, ctx, view| sync.answer(ctx, view, id));
-            self.take_step(id, heard);
+            // Apply the peer's records before responding, so that records which they supersede are not sent.
+            let outcome = self.with_sync(|sync, ctx, view| sync.respond(ctx, view, id));
+            self.apply_sync_step(id, outcome);
         }
     }
 
-    /// Takes in what a step of a reconciliation received.
-    fn take_step(&mut self, id: SyncId, heard: Heard) -> Option<Step> {
-        let mut step = match heard {
-            Heard::Nothing => return None,
-            Heard::Failed => {
-                self.exchanged(id, false);
+    /// Applies the outcome of one reconciliation step, including the received records.
+    fn apply_sync_step(&mut self, id: SyncId, outcome: FrameOutcome) -> Option<Step> {
+        let mut step = match outcome {
+            FrameOutcome::Ignored => return None,
+            FrameOutcome::Failed => {
+                self.on_exchange_finished(id, false);
                 return None;
             }
-            Heard::Step(step) => step,
+            FrameOutcome::Step(step) => step,
         };
-        if let Some(theirs) = step.peer_now {
-            self.on_peer_time(id.peer, theirs);
+        if let Some(peer_time) = step.peer_now {
+            self.on_peer_time(id.peer, peer_time);
         }
         let received = std::mem::take(&mut step.received);
         #[cfg(feature = "plants")]
-        let checks = crate::plants::blind(&mut self.ctx.check);
-        self.take_all(received, self.way_of(id.peer));
+        let checks = crate::defects::maybe_disable_verification(&mut self.ctx.check);
+        self.ingest_records(received, self.record_source(id.peer));
         #[cfg(feature = "plants")]
         {
             self.ctx.check = checks;
         }
-        self.sync.finish(&mut self.ctx, id, &step);
+        self.sync.finish_step(&mut self.ctx, id, &step);
         if step.finished {
             self.on_reconciled(id.peer);
-            self.exchanged(id, true);
+            self.on_exchange_finished(id, true);
         }
         Some(step)
     }
 
-    /// A record came from another zone: the first gateway publishes it at once, each other one if none
-    /// before it did. What is news to a node that is new itself, its zone knows.
+    /// Relays a record from another zone into this one. The first gateway publishes it immediately, and each
+    /// other gateway only if no higher-ranked one did. A node that has just started relays nothing, because
+    /// its zone already has the records that are new to it.
     pub(crate) fn relay(&mut self, record: &Record) {
         if self.placer.is_settled() {
-            let rank = self.zones.ranks().iter().position(|node| *node == self.ctx.me).unwrap_or(GATEWAYS);
+            let rank =
+                self.zones.ranked_gateways().iter().position(|node| *node == self.ctx.me).unwrap_or(GATEWAYS);
             self.sync.relay(&mut self.ctx, record, rank);
         }
     }
 }
 
-struct Rest<'a> {
+struct NodeRefs<'a> {
     links: &'a Links,
     membership: &'a Membership,
     zones: &'a Zones,
     zone: &'a str,
 }
 
-impl Others for Rest<'_> {
+impl PeerLinks for NodeRefs<'_> {
     fn is_linked(&self, peer: NodeId) -> bool {
         self.links.is_linked(peer)
     }
@@ -113,20 +116,20 @@ impl Others for Rest<'_> {
     }
 
     fn linked(&self) -> Vec<NodeId> {
-        // The link to a peer that is only heard indirectly carries nothing. While there is such a peer, the
-        // few working links are the only source of its records, so none is wasted on the dead either.
-        let is_partial = self.membership.hears_any_indirectly();
+        // The link to a peer that is seen only indirectly carries no traffic. While there is such a peer, the
+        // few working links are the only source of its records, so dead peers are skipped as well.
+        let is_partial = self.membership.is_any_seen_indirectly();
         let works = |peer: &NodeId| {
-            !self.membership.is_heard_indirectly(*peer) && self.membership.state(*peer) != MemberState::Down
+            !self.membership.is_seen_indirectly(*peer) && self.membership.state(*peer) != MemberState::Down
         };
         self.links.linked().filter(|peer| !is_partial || works(peer)).collect()
     }
 
     fn linked_remote(&self) -> Vec<NodeId> {
-        self.links.linked_remote().filter(|peer| !self.zones.is_heard_indirectly(*peer)).collect()
+        self.links.linked_remote().filter(|peer| !self.zones.is_seen_indirectly(*peer)).collect()
     }
 
-    fn speaks_remotely(&self) -> bool {
-        self.zones.speaks_remotely(self.zone)
+    fn handles_cross_zone_traffic(&self) -> bool {
+        self.zones.handles_cross_zone_traffic(self.zone)
     }
 }

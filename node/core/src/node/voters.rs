@@ -11,7 +11,7 @@ use crate::exclusive::Exclusive;
 use crate::io::Output;
 use crate::message::Message;
 use crate::node::Node;
-use crate::voters::view::{Local, Seen};
+use crate::voters::view::{Local, PublishedRecords};
 use crate::voting::Votes;
 use orbweave_model::{NodeId, WorkloadName, limit, wire};
 use orbweave_state::record::{Record, RecordId, RecordKind};
@@ -23,15 +23,15 @@ use std::sync::Arc;
 pub(super) use members::{Members, Sources, sources};
 
 impl Node {
-    /// Whether this node takes part in elections and copies.
-    pub(super) fn has_rosters(&self) -> bool {
-        self.speaks == WireVersion::Current && !self.is_intermittent()
+    /// Returns whether this node supports rosters, and therefore takes part in elections and copies.
+    pub(super) fn supports_rosters(&self) -> bool {
+        self.wire_version == WireVersion::Current && !self.is_on_scheduled_links()
     }
 
     /// Takes the next step in every group that has changed.
     pub(super) fn review_voters(&mut self) {
         let touched = self.voters.take_touched();
-        if touched.is_empty() || !self.has_rosters() {
+        if touched.is_empty() || !self.supports_rosters() {
             return;
         }
         for name in &touched {
@@ -42,18 +42,23 @@ impl Node {
         self.link_remote_voters();
     }
 
-    /// The current set of a workload's stores, if this node votes in it.
-    fn own_set(&self, name: &WorkloadName) -> Option<Exclusive> {
+    /// Returns the current voter set of a workload's stores, if this node votes in it.
+    fn own_voter_set(&self, name: &WorkloadName) -> Option<Exclusive> {
         self.store_voters(name).filter(|_| self.votes_on_stores(name)).cloned()
     }
 
     fn send_digest(&mut self, name: &WorkloadName) {
-        let Some(set) = self.own_set(name) else { return };
+        let Some(set) = self.own_voter_set(name) else { return };
         let digest = self.registers.digest(name);
         if self.voters.check_drift(self.ctx.now.mono, name, digest) {
-            let reads_it = |voter: &&NodeId| self.links.is_linked(**voter) && !self.released.contains(voter);
-            for voter in set.lenders().iter().filter(reads_it) {
-                send(&mut self.ctx, *voter, &Extension::Digest(name.clone(), set.change(), digest.sum));
+            let supports_digests =
+                |voter: &&NodeId| self.links.is_linked(**voter) && !self.legacy_nodes.contains(voter);
+            for voter in set.lenders().iter().filter(supports_digests) {
+                send_extension(
+                    &mut self.ctx,
+                    *voter,
+                    &Extension::Digest(name.clone(), set.change(), digest.sum),
+                );
             }
         }
     }
@@ -66,9 +71,9 @@ impl Node {
         };
         let local = |registers: &crate::registers::Registers| Local {
             info: &self.info,
-            life: self.identity.own,
+            incarnation: self.identity.own,
             copy: registers.copy_progress(name),
-            usage: group.since.map(|since| registers.usage(name, since)).unwrap_or_default(),
+            usage: group.stores_created_at.map(|since| registers.usage(name, since)).unwrap_or_default(),
             lost_objects: registers.lost_objects(name),
         };
         let was_replaced = self.voters.is_replaced(name);
@@ -76,25 +81,28 @@ impl Node {
         self.registers.plan_copy(&self.ctx, name, self.voters.copy_plan(self.ctx.now.mono, &group));
         self.voters.review(&mut self.ctx, &group, local(&self.registers));
         self.registers.plan_copy(&self.ctx, name, self.voters.copy_plan(self.ctx.now.mono, &group));
-        // Lost peers are dialled one a minute, in turn. A quorum must not wait behind retired machines.
+        // Lost peers are dialled in rotation, one per minute. A quorum must not wait behind retired machines.
         let voters = group.voters.lenders();
         for voter in voters.iter().filter(|_| voters.contains(&self.ctx.me) && !group.is_dropped) {
-            self.links.on_heard(*voter);
+            self.links.prioritize_dial(*voter);
         }
         let is_unneeded = group.is_dropped || (self.voters.is_replaced(name) && !was_replaced);
         if is_unneeded && self.registers.has_data(name) {
-            self.registers.clean_soon(&self.ctx);
+            self.registers.schedule_cleanup(&self.ctx);
         }
     }
 
     /// Keeps links to the voters in other zones on which this node depends, and probes them.
     pub(super) fn link_remote_voters(&mut self) {
-        if !self.zones.is_many() && self.links.linked_remote().next().is_none() && !self.links.has_pinned() {
+        if !self.zones.is_multi_zone()
+            && self.links.linked_remote().next().is_none()
+            && !self.links.has_pinned()
+        {
             return;
         }
         let mut wanted = BTreeSet::new();
         for (name, voters) in self.leases.groups().filter(|(name, _)| self.leases.exclusive(name).is_none()) {
-            let is_user = self.remote_voters.is_used(name) || self.agent.held(name) > 0;
+            let is_user = self.remote_voters.is_used(name) || self.agent.held_count(name) > 0;
             let used = voters.lenders().iter().copied().filter(|_| is_user);
             for node in used.chain(self.voters.peers(name)) {
                 let is_local = node == self.ctx.me || self.nodes.contains_key(&node);
@@ -114,18 +122,18 @@ impl Node {
                 }
             }
         }
-        self.links.keep_pinned(&wanted);
+        self.links.retain_pinned(&wanted);
         for node in self.remote_voters.probe(self.ctx.now.mono, &wanted) {
             if self.links.is_linked(node) {
-                send(&mut self.ctx, node, &Extension::Ping);
+                send_extension(&mut self.ctx, node, &Extension::Ping);
             }
         }
         self.with_links(crate::links::Links::dial);
     }
 
-    /// Returns whether it concerned anything but shared stores.
+    /// Handles a protocol extension message. Returns whether it affected anything other than shared stores.
     pub(crate) fn on_extension(&mut self, from: NodeId, message: Extension) -> bool {
-        if !self.has_rosters() {
+        if !self.supports_rosters() {
             return false;
         }
         self.remote_voters.on_seen(self.ctx.now.mono, from);
@@ -134,13 +142,13 @@ impl Node {
                 registers.handle_copy(ctx, view, (from, workload, session), message);
             }),
             Extension::Record(bytes) => {
-                self.take_all(vec![bytes.into()], self.way_of(from));
+                self.ingest_records(vec![bytes.into()], self.record_source(from));
                 return true;
             }
-            Extension::Ping => send(&mut self.ctx, from, &Extension::Pong),
+            Extension::Ping => send_extension(&mut self.ctx, from, &Extension::Pong),
             Extension::Pong => {}
             Extension::Digest(name, change, sum) => {
-                if let Some(set) = self.own_set(&name).filter(|set| set.change() == change) {
+                if let Some(set) = self.own_voter_set(&name).filter(|set| set.change() == change) {
                     let digests = (sum, self.registers.digest(&name));
                     self.voters.on_digest(self.ctx.now.mono, &name, (from, set.lenders()), digests);
                 }
@@ -152,7 +160,7 @@ impl Node {
     /// Sends a new roster or seal of this node to the other voters: writes may be paused until they have it.
     pub(super) fn push_to_voters(&mut self, record: &Record) {
         let RecordId { kind, key, .. } = record.id();
-        if ![RecordKind::ROSTER, RecordKind::VOTE].contains(kind) || !self.has_rosters() {
+        if ![RecordKind::ROSTER, RecordKind::VOTE].contains(kind) || !self.supports_rosters() {
             return;
         }
         let Ok(name) = key.parse::<WorkloadName>() else { return };
@@ -164,42 +172,49 @@ impl Node {
             peers.extend(roster.invitation.iter().flat_map(|invitation| &invitation.voters));
         }
         for peer in peers.into_iter().filter(|peer| self.links.is_linked(*peer)) {
-            send(&mut self.ctx, peer, &Extension::Record(record.bytes().to_vec().into()));
+            send_extension(&mut self.ctx, peer, &Extension::Record(record.bytes().to_vec().into()));
         }
     }
 
     /// Sends this node's roster to a node that addressed a previous voter set.
-    pub(super) fn update_user(&mut self, user: NodeId, name: &WorkloadName) {
+    pub(super) fn send_roster_to_client(&mut self, client: NodeId, name: &WorkloadName) {
         let id = RecordId { kind: RecordKind::ROSTER, key: name.to_string(), author: self.ctx.me.into() };
         if let Some(record) = self.records.store().get(&id)
-            && self.remote_voters.may_update(self.ctx.now.mono, user, name)
+            && self.remote_voters.may_send_roster(self.ctx.now.mono, client, name)
         {
-            send(&mut self.ctx, user, &Extension::Record(record.bytes().to_vec().into()));
+            send_extension(&mut self.ctx, client, &Extension::Record(record.bytes().to_vec().into()));
         }
     }
 
-    /// Other zones have no node records, so rosters reveal a lost or restored disk there. A peer's roster from
-    /// a forgetful process is answered with the known one, and one of this node is compared with its disk.
-    pub(super) fn remind_by_roster(&mut self, record: &Record) {
-        let life_of = |record: &Record| record.read(Roster::decode).ok()?.life;
-        let (author, Some((life, generation))) = (NodeId::from(record.id().author), life_of(record)) else {
+    /// Detects a lost or restored disk across zones, where node records are not replicated.
+    ///
+    /// If a peer's roster conflicts with a stored one from another incarnation, the stored one is sent back.
+    /// A roster of this node is checked against the incarnations on its disk.
+    pub(super) fn check_roster_incarnation(&mut self, record: &Record) {
+        let incarnation_of = |record: &Record| record.read(Roster::decode).ok()?.incarnation;
+        let (author, Some((incarnation, generation))) =
+            (NodeId::from(record.id().author), incarnation_of(record))
+        else {
             return;
         };
         if author == self.ctx.me {
-            if Some(life) != self.identity.own && self.identity.learn(Some(life), generation) {
-                self.lose_memory();
+            if Some(incarnation) != self.identity.own
+                && self.identity.record_incarnation(Some(incarnation), generation)
+            {
+                self.on_state_lost();
             }
         } else if let Some(known) = self.records.store().get(record.id())
-            && life_of(known).is_some_and(|(other, before)| other != life && before >= generation)
+            && incarnation_of(known)
+                .is_some_and(|(other, before)| other != incarnation && before >= generation)
             && !self.nodes.contains_key(&author)
         {
-            send(&mut self.ctx, author, &Extension::Record(known.bytes().to_vec().into()));
+            send_extension(&mut self.ctx, author, &Extension::Record(known.bytes().to_vec().into()));
         }
     }
 
-    /// The first link to another zone is up. A node that no member of its own zone can remind of a lost disk
-    /// gives its remote peers the time to do so before it votes.
-    pub(super) fn await_remote_reminder(&mut self) {
+    /// Delays voting when the first link to another zone comes up, if no member of this zone is linked. This
+    /// gives remote peers time to report that this node has lost its disk.
+    pub(super) fn await_remote_state_check(&mut self) {
         let me = self.ctx.me;
         let is_remote = |node: &NodeId| *node != me && !self.nodes.contains_key(node);
         let mut own = self.leases.groups().map(|(_, voters)| voters).filter(|voters| voters.names(&me));
@@ -207,14 +222,14 @@ impl Node {
             self.catalogue.workloads().is_empty() || own.any(|voters| voters.all().iter().any(is_remote));
         drop(own);
         if self.remote_voters.note_link() && may_be_voter && self.links.linked().next().is_none() {
-            self.leases.await_reminder(self.ctx.now.mono);
+            self.leases.restart_loss_detection(self.ctx.now.mono);
         }
     }
 
-    /// A roster of this node that it did not publish since it started.
+    /// Adopts a roster of this node that was published before the current process started.
     pub(super) fn adopt_roster(&mut self, record: &Record) {
         if let (Ok(name), Ok(roster)) = (record.id().key.parse(), Roster::decode(record.body())) {
-            self.voters.adopt(&name, roster);
+            self.voters.merge_own_roster(&name, roster);
         }
     }
 
@@ -228,21 +243,22 @@ impl Node {
     }
 }
 
-pub(super) fn output(to: NodeId, message: &Extension) -> Output {
-    short_output(to, wire::encode(message))
+pub(super) fn extension_output(to: NodeId, message: &Extension) -> Output {
+    datagram_or_stream(to, wire::encode(message))
 }
 
-/// A datagram if the letter fits one: a stream of its own costs ten times as much.
-pub(super) fn short_output(to: NodeId, letter: Vec<u8>) -> Output {
-    let datagram = (letter.len() < limit::DATAGRAM_BYTES_MAX).then(|| Message::Registers(&letter).encode());
+/// Returns the output that sends `payload`, as a datagram if it fits. A separate stream costs ten times as
+/// much.
+pub(super) fn datagram_or_stream(to: NodeId, payload: Vec<u8>) -> Output {
+    let datagram = (payload.len() < limit::DATAGRAM_BYTES_MAX).then(|| Message::Registers(&payload).encode());
     match datagram.filter(|datagram| datagram.len() <= limit::DATAGRAM_BYTES_MAX) {
         Some(bytes) => Output::Datagram { to, bytes },
-        None => Output::Letter { to, bytes: letter },
+        None => Output::Letter { to, bytes: payload },
     }
 }
 
-fn send(ctx: &mut Context, to: NodeId, message: &Extension) {
-    ctx.emit(output(to, message));
+fn send_extension(ctx: &mut Context, to: NodeId, message: &Extension) {
+    ctx.emit(extension_output(to, message));
 }
 
 fn roster_of(store: &Store, name: &WorkloadName, node: NodeId) -> Option<Arc<Roster>> {
@@ -250,15 +266,17 @@ fn roster_of(store: &Store, name: &WorkloadName, node: NodeId) -> Option<Arc<Ros
     store.get(&id)?.read(Roster::decode).ok()
 }
 
-/// The rosters and votes on a workload. Vote records stay in their zone and expire with their author, so for
-/// `stores` a roster stands in for a missing one. It cannot for exclusive work, whose grants it lacks.
-pub(super) fn seen(store: &Store, name: &WorkloadName, stores: bool) -> Seen {
+/// Returns the rosters and vote records of a workload.
+///
+/// Vote records stay in their zone and expire with their author, so if `is_shared_stores` is set, a roster
+/// substitutes for a missing one. That is not possible for exclusive work, because rosters contain no grants.
+pub(super) fn voter_records(store: &Store, name: &WorkloadName, is_shared_stores: bool) -> PublishedRecords {
     let read = |record: &Record| Some((record.id().author.into(), record.read(Roster::decode).ok()?));
     let rosters = store.rivals(RecordKind::ROSTER, name.as_str()).filter_map(read).collect();
     let read = |record: &Record| Some((record.id().author.into(), Votes::decode(record.body()).ok()?));
     let votes = store.rivals(RecordKind::VOTE, name.as_str()).filter_map(read).collect();
-    let mut seen = Seen { rosters, votes };
-    for (node, roster) in seen.rosters.iter().filter(|_| stores) {
+    let mut seen = PublishedRecords { rosters, votes };
+    for (node, roster) in seen.rosters.iter().filter(|_| is_shared_stores) {
         let seals = roster.seal.clone().map(|seal| vec![seal]);
         if seen.votes.iter().all(|(voter, _)| voter != node) {
             seen.votes.push((*node, Votes { votes: Vec::new(), change: Some(roster.term), seals }));
@@ -267,8 +285,8 @@ pub(super) fn seen(store: &Store, name: &WorkloadName, stores: bool) -> Seen {
     seen
 }
 
-/// The newest order of any operator.
-fn order_of(store: &Store, name: &WorkloadName) -> Option<VoterOrder> {
+/// Returns the newest voter order for a workload from any operator.
+fn latest_voter_order(store: &Store, name: &WorkloadName) -> Option<VoterOrder> {
     let read = |record: &Record| Some((VoterOrder::decode(record.body()).ok()?, record.hlc()));
     let orders = store.rivals(RecordKind::VOTER_ORDER, name.as_str()).filter_map(read);
     orders.max_by_key(|(_, hlc)| *hlc).map(|(order, _)| order)

@@ -1,134 +1,136 @@
-//! Objects of a container that nodes of the mesh keep. Each has a register in a [shared store](crate::register) of
-//! the container's own; its bytes are files of the nodes that keep that store.
+//! Objects in containers that are stored on the mesh's nodes. Each object has a register in the container's
+//! own [shared store](crate::register). Its bytes are files on that store's voters.
 //!
-//! An object is replaced by an upload, whose id is drawn for it alone:
+//! An object is replaced by an upload with a unique random ID:
 //!
-//! 1. The register names the upload as one under way ([`ObjectChange::Begin`]). Its bytes are sent from then on.
-//! 2. Once so many of the nodes have them on disk as a write needs, the upload becomes the object
-//!    ([`ObjectChange::Finish`]), if the register still names it.
+//! 1. The register records the upload as in progress ([`ObjectChange::Begin`]). The bytes are sent
+//!    afterwards.
+//! 2. Once a write quorum has the bytes on disk, the upload becomes the object ([`ObjectChange::Finish`]),
+//!    provided that the register still lists it.
 //!
-//! So an upload that a register does not name is never named again, and whoever read that from most voters may
-//! delete its bytes ([`ObjectEntry::verdict`]). No clock takes part in this: a node that stood still for an hour
-//! finds that its upload was given up, and the object as it was.
+//! An upload that the register does not list is therefore never listed again, and a node that has read this
+//! from a quorum may delete its bytes ([`ObjectEntry::verdict`]). Safety does not depend on clocks: a node
+//! that was paused for an hour finds its upload aborted and the object unchanged.
 
 use minicbor::{Decode, Encode};
 use orbweave_model::wire::{self, WireError};
 use orbweave_model::{Hash, UploadId, Wall};
 use std::time::Duration;
 
-/// The part of an object that has a hash of its own.
+/// Size of a chunk, the part of an object that has its own hash.
 pub const PIECE_BYTES: usize = 256 * 1024;
-/// One object.
+/// Maximum size of one object.
 pub const OBJECT_BYTES_MAX: u64 = 8 << 30;
-/// Objects of one container, unless its manifest says otherwise.
+/// Default size limit of a container.
 pub const CONTAINER_BYTES: u64 = 1 << 30;
-/// The most that a manifest may say.
+/// Largest container size limit that a manifest may specify.
 pub const CONTAINER_BYTES_MAX: u64 = 64 << 30;
-/// How often an entry of the index counts: voters have it in memory, so that it is at most this part of a container.
-const INDEX_SHARE: u64 = 64;
-/// What a register takes beside its name and its value.
-const REGISTER_BYTES: usize = 64;
-/// An upload that takes longer is given up. No call lasts as long.
+/// Factor by which an index entry is charged against the container's size limit. Voters keep the index in
+/// memory, so this limits it to 1/64 of the container.
+const INDEX_CHARGE_FACTOR: u64 = 64;
+/// Overhead of a register in addition to its name and value.
+const REGISTER_OVERHEAD_BYTES: usize = 64;
+/// Time after which an unfinished upload is aborted. It exceeds the duration of any call.
 pub const UPLOAD_TIME_MAX: Duration = Duration::from_secs(4_500);
-/// Uploads of one object at once: the next one takes the place of the oldest.
+/// Maximum number of concurrent uploads of one object. A further upload displaces the oldest.
 const UPLOADS_MAX: usize = 16;
-/// What the register of an object holds at most.
+/// Maximum size of the value in an object's register.
 const ENTRY_BYTES_MAX: usize = 4_096;
-/// What the names of the stores begin with that are the index of a container. No manifest names a store so.
-const INDEX: &str = "blobstore/";
+/// Name prefix of the stores that hold container indexes. A manifest cannot use it for a store.
+const INDEX_STORE_PREFIX: &str = "blobstore/";
 
-const GIVEN_UP: &str =
-    "the upload was given up, since it took too long or others replaced it: write the object again";
+const UPLOAD_ABORTED: &str =
+    "the upload was aborted because it took too long or other uploads displaced it: write the object again";
 
-/// What the register of an object holds.
+/// The value of an object's register.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Encode, Decode)]
 #[cbor(map)]
 pub struct ObjectEntry {
-    /// The object; none while its first upload is under way.
+    /// The current version, or `None` if the object does not exist, as during its first upload.
     #[n(0)]
     pub current: Option<Version>,
-    /// What may take its place, the oldest first.
+    /// The uploads in progress, oldest first.
     #[n(1)]
     #[cbor(default)]
     pub uploads: Vec<Upload>,
 }
 
-/// An object as one upload made it.
+/// A version of an object, created by one upload.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
 pub struct Version {
-    /// The upload.
+    /// The upload that created this version.
     #[n(0)]
     pub upload: UploadId,
-    /// Its length.
+    /// The size in bytes.
     #[n(1)]
     pub size: u64,
-    /// The hash of the hashes of its [pieces](PIECE_BYTES), one behind the other.
+    /// The hash of the concatenated hashes of the object's [chunks](PIECE_BYTES).
     #[n(2)]
     pub hash: Hash,
-    /// When it was complete.
+    /// When the upload finished.
     #[n(3)]
     pub written: Wall,
 }
 
-/// An upload that is under way.
+/// An upload in progress.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
 pub struct Upload {
-    /// Its id.
+    /// The upload's ID.
     #[n(0)]
     pub id: UploadId,
-    /// When it began.
+    /// When the upload started.
     #[n(1)]
     pub begun: Wall,
 }
 
-/// What is to become of an object.
+/// A change to an object's register.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 pub enum ObjectChange {
-    /// An upload begins.
+    /// Starts an upload.
     #[n(0)]
     Begin(#[n(0)] UploadId),
-    /// Enough nodes have an upload, with this length and hash: it is the object from now on.
+    /// Makes an upload with this size and hash the current version. A quorum must already have its bytes.
     #[n(1)]
     Finish(#[n(0)] UploadId, #[n(1)] u64, #[n(2)] Hash),
-    /// An upload ends without a result. One that became the object stays.
+    /// Aborts an upload. Has no effect if the upload has already become the object.
     #[n(2)]
     Abandon(#[n(0)] UploadId),
-    /// It is deleted. Uploads go on.
+    /// Deletes the object. Uploads in progress continue.
     #[n(3)]
     Delete,
 }
 
-/// What is to become of the bytes of an upload that a node has.
+/// The status of an upload, which determines whether a node must keep its bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {
-    /// They are the object, and stay with the nodes that keep the container. Any other keeps them until enough of
-    /// those have them.
+    /// The upload is the current version. The container's voters keep the bytes, and any other node keeps
+    /// them until enough voters have them.
     Current,
-    /// The upload is under way.
+    /// The upload is in progress.
     UnderWay,
-    /// The upload is to be [abandoned](ObjectChange::Abandon).
+    /// The upload has timed out and should be [abandoned](ObjectChange::Abandon).
     Late,
-    /// Nobody needs them but those who read them already.
+    /// The register does not list the upload. Only reads that have already started need the bytes.
     Unnamed,
 }
 
 impl ObjectEntry {
-    /// What a register holds; nothing where it has no value.
+    /// Decodes a register's value. A register without a value yields an empty entry.
     pub fn decode(value: Option<&[u8]>) -> Result<Self, WireError> {
         value.map_or(Ok(Self::default()), |value| wire::decode_open("an object", value, ENTRY_BYTES_MAX))
     }
 
-    /// The value of the register; none where there is nothing to say.
+    /// Encodes the entry as a register value, or returns `None` if it is empty.
     pub fn encode(&self) -> Option<Vec<u8>> {
         (*self != Self::default()).then(|| wire::encode(self))
     }
 
-    /// Changes it. An error leaves it as it was.
+    /// Removes timed-out uploads, then applies `change`. On error the change is not applied.
     pub fn change(&mut self, change: ObjectChange, now: Wall) -> Result<(), String> {
-        self.uploads.retain(|upload| !upload.is_late(now));
-        let under_way = |id| self.uploads.iter().position(|upload| upload.id == id);
+        self.uploads.retain(|upload| !upload.is_expired(now));
+        let position_of = |id| self.uploads.iter().position(|upload| upload.id == id);
         match change {
             ObjectChange::Begin(id) => {
                 if self.uploads.len() >= UPLOADS_MAX {
@@ -137,8 +139,8 @@ impl ObjectEntry {
                 self.uploads.push(Upload { id, begun: now });
             }
             ObjectChange::Finish(id, size, hash) => {
-                let place = under_way(id).ok_or(GIVEN_UP)?;
-                self.uploads.remove(place);
+                let index = position_of(id).ok_or(UPLOAD_ABORTED)?;
+                self.uploads.remove(index);
                 self.current = Some(Version { upload: id, size, hash, written: now });
             }
             ObjectChange::Abandon(id) => self.uploads.retain(|upload| upload.id != id),
@@ -147,13 +149,14 @@ impl ObjectEntry {
         Ok(())
     }
 
-    /// What is to become of the bytes of an upload, where most voters hold this. What is unnamed once is so for good.
+    /// Returns the status of an upload, assuming that this entry was read from a quorum. [`Verdict::Unnamed`]
+    /// is permanent.
     pub fn verdict(&self, id: UploadId, now: Wall) -> Verdict {
         if self.current.is_some_and(|current| current.upload == id) {
             return Verdict::Current;
         }
         match self.uploads.iter().find(|upload| upload.id == id) {
-            Some(upload) if upload.is_late(now) => Verdict::Late,
+            Some(upload) if upload.is_expired(now) => Verdict::Late,
             Some(_) => Verdict::UnderWay,
             None => Verdict::Unnamed,
         }
@@ -161,19 +164,20 @@ impl ObjectEntry {
 }
 
 impl Upload {
-    fn is_late(&self, now: Wall) -> bool {
+    fn is_expired(&self, now: Wall) -> bool {
         self.begun + UPLOAD_TIME_MAX <= now
     }
 }
 
-/// How much of its container an object takes, by its name and the value of its register.
+/// Returns the bytes that an object counts against its container's size limit, given its name and register
+/// value.
 pub fn counted(name: &str, value: &[u8]) -> u64 {
-    let entry = (name.len() + value.len() + REGISTER_BYTES) as u64;
+    let entry = (name.len() + value.len() + REGISTER_OVERHEAD_BYTES) as u64;
     let current = ObjectEntry::decode(Some(value)).ok().and_then(|entry| entry.current);
-    (entry * INDEX_SHARE).saturating_add(current.map_or(0, |version| version.size))
+    (entry * INDEX_CHARGE_FACTOR).saturating_add(current.map_or(0, |version| version.size))
 }
 
-/// Why a container takes nothing more.
+/// Returns the error message for a container that has reached its size limit.
 pub fn full(bytes_max: u64) -> String {
     let most = bytes_max >> 20;
     format!(
@@ -181,14 +185,14 @@ pub fn full(bytes_max: u64) -> String {
     )
 }
 
-/// The store that is the index of a container.
+/// Returns the name of the store that holds a container's index.
 pub fn index_of(container: &str) -> String {
-    format!("{INDEX}{container}")
+    format!("{INDEX_STORE_PREFIX}{container}")
 }
 
-/// The container whose index a store is, if it is one.
+/// Returns the container whose index is held in `store`, or `None` if the store is not an index.
 pub fn container_of(store: &str) -> Option<&str> {
-    store.strip_prefix(INDEX)
+    store.strip_prefix(INDEX_STORE_PREFIX)
 }
 
 #[cfg(test)]
@@ -203,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn an_upload_becomes_the_object_only_while_it_is_named() {
+    fn an_upload_can_finish_only_while_the_register_lists_it() {
         let mut entry = ObjectEntry::default();
         let unnamed = entry.change(ObjectChange::Finish(id(1), 3, HASH), NOW).unwrap_err();
         assert!(unnamed.contains("write the object again"), "{unnamed}");
@@ -211,14 +215,14 @@ mod tests {
         entry.change(ObjectChange::Begin(id(2)), NOW).unwrap();
         assert_eq!((entry.current, entry.verdict(id(1), NOW)), (None, Verdict::UnderWay));
         entry.change(ObjectChange::Finish(id(2), 3, HASH), NOW).unwrap();
-        // Of two that write at once the one that ends last is the object.
+        // Of two concurrent uploads, the one that finishes last wins.
         entry.change(ObjectChange::Finish(id(1), 4, HASH), NOW).unwrap();
         assert_eq!(entry.current.map(|version| version.size), Some(4));
         assert_eq!(
             (entry.verdict(id(1), NOW), entry.verdict(id(2), NOW)),
             (Verdict::Current, Verdict::Unnamed)
         );
-        // Whoever gives up late does no harm.
+        // Abandoning a finished upload has no effect.
         entry.change(ObjectChange::Abandon(id(1)), NOW).unwrap();
         assert_eq!(entry.verdict(id(1), NOW), Verdict::Current);
         entry.change(ObjectChange::Begin(id(3)), NOW).unwrap();
@@ -232,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn an_upload_that_takes_too_long_is_given_up_and_so_is_the_oldest_of_too_many() {
+    fn uploads_are_aborted_on_timeout_or_when_there_are_too_many() {
         let mut entry = ObjectEntry::default();
         (0..=UPLOADS_MAX as u8).for_each(|n| entry.change(ObjectChange::Begin(id(n)), NOW).unwrap());
         assert_eq!(

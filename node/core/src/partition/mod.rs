@@ -1,173 +1,188 @@
-//! Detects partitions: which others are absent and since when, and whether this node sees most of its
-//! zone. It goes by its own sight and its own clock, and is no lease: a node that stood still goes on for
-//! a moment when it wakes.
+//! Partition detection: tracks which members are absent and since when, and whether this node can reach a
+//! majority of its zone. It relies only on local observations and the local clock, so it is not a lease: a
+//! node that was suspended keeps running briefly after it resumes.
 
 use orbweave_model::{Mono, NodeId, Wall, WorkloadName};
 use orbweave_state::record::{Record, RecordKind};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// All that a member that came says is heard after this: its claims may be outdated before.
-const SETTLES: Duration = Duration::from_secs(2);
-/// A node that sees most of its zone again has heard after this what happened meanwhile.
-const CATCH_UP: Duration = Duration::from_secs(10);
-/// A node that sees most of its zone for so long does see it.
-const SURE: Duration = Duration::from_secs(5);
+/// Time needed to receive the current records of a member that has just come up. Until then, its claims may
+/// be outdated.
+const NEW_MEMBER_SETTLE_TIME: Duration = Duration::from_secs(2);
+/// Time that a node needs to catch up on missed updates after it regains a majority of its zone.
+const CATCH_UP_TIME: Duration = Duration::from_secs(10);
+/// How long a majority of the zone must be reachable before that observation is trusted.
+const MAJORITY_CONFIRM_TIME: Duration = Duration::from_secs(5);
 
-/// What a node sees of others. None of it is written down: a node that restarts counts absences
-/// anew.
+/// This node's observations of absent and new members. Nothing is persisted, so absence timers start again
+/// after a restart.
 #[derive(Debug)]
 pub(crate) struct PartitionDetector {
-    /// Members that are held for dead, and since when.
-    lost: BTreeMap<NodeId, Mono>,
-    /// Members that came a moment ago.
-    new: BTreeMap<NodeId, Mono>,
-    /// Nothing before counts: this node began then, or stood still until then.
+    /// Members that are considered down, with the time at which each was lost.
+    lost_members: BTreeMap<NodeId, Mono>,
+    /// Members that came up recently, with the time at which each did.
+    new_members: BTreeMap<NodeId, Mono>,
+    /// Time at which this node started or resumed from a suspension. Earlier observations do not count.
     watched_since: Mono,
-    /// When absences were looked at last.
-    looked: Mono,
-    majority: Majority,
+    /// Time of the last check for absent members.
+    last_absence_check: Mono,
+    majority: MajorityTracker,
 }
 
-/// Whether this node sees most of its zone. Known only while some workload asks for it.
+/// Tracks whether this node can reach a majority of its zone. Maintained only while a workload depends on it.
 #[derive(Debug, Default)]
-struct Majority {
-    /// Since when it sees most of it.
-    since: Option<Mono>,
-    /// When it last did, and knew what happens there.
-    last: Option<Mono>,
-    /// When it last did at all: what runs goes on while links come and go.
-    seen: Option<Mono>,
-    has_looked: bool,
-    /// Whether no record of a member expires: a minority that expired absent members would count itself
-    /// as the majority.
-    keeps_all: bool,
-    /// Whether this node stood still, and has heard nobody since who was there meanwhile.
-    slept: bool,
-    /// Workloads that this node was cut off from for too long, when it last looked.
-    cut_off_from: BTreeSet<WorkloadName>,
+struct MajorityTracker {
+    /// Start of the current period in which a majority is reachable.
+    reachable_since: Option<Mono>,
+    /// Last time at which a majority was reachable and this node had caught up with it.
+    last_caught_up: Option<Mono>,
+    /// Last time at which a majority was confirmed reachable, even if this node had not caught up. Keeps
+    /// replicas running while links flap.
+    last_confirmed: Option<Mono>,
+    has_checked: bool,
+    /// Whether the expiry of node records is suspended. A minority that expired its absent members would
+    /// count itself as the majority.
+    retains_node_records: bool,
+    /// Whether this node was suspended and has not yet received a fresh message from a member.
+    was_suspended: bool,
+    /// Workloads whose limit on time without a majority was exceeded at the last check.
+    cut_off_workloads: BTreeSet<WorkloadName>,
 }
 
 impl PartitionDetector {
     pub fn new(now: Mono) -> Self {
         Self {
-            lost: BTreeMap::new(),
-            new: BTreeMap::new(),
+            lost_members: BTreeMap::new(),
+            new_members: BTreeMap::new(),
             watched_since: now,
-            looked: Mono::default(),
-            majority: Majority::default(),
+            last_absence_check: Mono::default(),
+            majority: MajorityTracker::default(),
         }
     }
 
-    /// This node stood still: nothing that it saw before counts.
+    /// Invalidates all earlier observations after this node was suspended.
     pub fn reset(&mut self, now: Mono) {
         self.watched_since = now;
         let majority = &mut self.majority;
-        (majority.since, majority.keeps_all, majority.slept) = (None, majority.has_looked, true);
+        (majority.reachable_since, majority.retains_node_records, majority.was_suspended) =
+            (None, majority.has_checked, true);
     }
 
-    /// Since when this node sees others without a break.
+    /// Returns the time since which this node has observed its peers without interruption.
     pub fn watched_since(&self) -> Mono {
         self.watched_since
     }
 
-    /// A member is held for dead.
+    /// Records that a member is considered down.
     pub fn on_lost(&mut self, node: NodeId, now: Mono) {
-        self.lost.entry(node).or_insert(now);
+        self.lost_members.entry(node).or_insert(now);
     }
 
-    /// A member is there again, or known no more.
+    /// Records that a member is reachable again, or has been forgotten.
     pub fn on_found(&mut self, node: NodeId) {
-        self.lost.remove(&node);
+        self.lost_members.remove(&node);
     }
 
-    /// A member is alive that was not until now, as far as this node knew.
-    pub fn on_new(&mut self, node: NodeId, now: Mono) {
-        self.new.insert(node, now);
+    /// Records that a member has come up that was not known to be alive.
+    pub fn on_new_member(&mut self, node: NodeId, now: Mono) {
+        self.new_members.insert(node, now);
     }
 
-    /// Whether a member came a moment ago, and may not run any more what it claims to.
+    /// Returns whether a member came up so recently that its claims may be outdated.
     pub fn is_new(&self, node: NodeId) -> bool {
-        self.new.contains_key(&node)
+        self.new_members.contains_key(&node)
     }
 
-    /// Members that are not new any more, each once.
+    /// Removes and returns the new members whose settle time has elapsed.
     pub fn take_settled(&mut self, now: Mono) -> Vec<NodeId> {
-        self.new.extract_if(.., |_, since| *since + SETTLES <= now).map(|(node, _)| node).collect()
+        self.new_members
+            .extract_if(.., |_, since| *since + NEW_MEMBER_SETTLE_TIME <= now)
+            .map(|(node, _)| node)
+            .collect()
     }
 
-    /// Since when a member is absent, as far as this node watched.
+    /// Returns the time since which a member has been absent, but no earlier than the start of this node's
+    /// observations.
     pub fn lost_since(&self, node: NodeId) -> Mono {
-        self.lost.get(&node).copied().unwrap_or_default().max(self.watched_since)
+        self.lost_members.get(&node).copied().unwrap_or_default().max(self.watched_since)
     }
 
-    /// Absences are looked at now. When they were before.
-    pub fn look(&mut self, now: Mono) -> Mono {
-        std::mem::replace(&mut self.looked, now)
+    /// Records a check for absent members at `now`, and returns the time of the previous check.
+    pub fn record_absence_check(&mut self, now: Mono) -> Mono {
+        std::mem::replace(&mut self.last_absence_check, now)
     }
 
-    /// Whether this node sees most of its zone now. Each workload that asks for it does so with the time
-    /// that it may run without. Those are returned for which another answer holds.
-    pub fn see(
+    /// Records whether a majority of the zone is reachable. `limits` lists each workload that needs a
+    /// majority, with the time that it may run without one. Returns the workloads whose cut-off state
+    /// changed.
+    pub fn update_majority(
         &mut self,
         now: Mono,
-        sees_most: bool,
-        asks: &[(WorkloadName, Duration)],
+        has_majority: bool,
+        limits: &[(WorkloadName, Duration)],
     ) -> BTreeSet<WorkloadName> {
-        if asks.is_empty() {
-            self.majority = Majority::default();
+        if limits.is_empty() {
+            self.majority = MajorityTracker::default();
             return BTreeSet::new();
         }
-        let began = if self.majority.has_looked { now } else { self.watched_since };
-        self.majority.has_looked = true;
-        if sees_most {
-            let since = *self.majority.since.get_or_insert(began);
-            if since + CATCH_UP <= now {
-                self.majority.last = Some(now);
+        let period_start = if self.majority.has_checked { now } else { self.watched_since };
+        self.majority.has_checked = true;
+        if has_majority {
+            let since = *self.majority.reachable_since.get_or_insert(period_start);
+            if since + CATCH_UP_TIME <= now {
+                self.majority.last_caught_up = Some(now);
             }
         } else {
-            self.majority.since = None;
+            self.majority.reachable_since = None;
         }
         let is_cut_off = |(name, after): &&(WorkloadName, Duration)| self.is_cut_off(name, *after, now);
-        let cut_off_from = asks.iter().filter(is_cut_off).map(|(name, _)| name.clone()).collect();
-        let before = std::mem::replace(&mut self.majority.cut_off_from, cut_off_from);
-        // A node that stood still believes for a moment that all are there as before.
-        if self.majority.since.is_some_and(|since| since + SURE <= now) && self.majority.last.is_some() {
-            self.majority.seen = Some(now);
+        let cut_off_from = limits.iter().filter(is_cut_off).map(|(name, _)| name.clone()).collect();
+        let before = std::mem::replace(&mut self.majority.cut_off_workloads, cut_off_from);
+        // After a suspension, a node briefly believes that all members are still reachable.
+        if self.majority.reachable_since.is_some_and(|since| since + MAJORITY_CONFIRM_TIME <= now)
+            && self.majority.last_caught_up.is_some()
+        {
+            self.majority.last_confirmed = Some(now);
         }
-        before.symmetric_difference(&self.majority.cut_off_from).cloned().collect()
+        before.symmetric_difference(&self.majority.cut_off_workloads).cloned().collect()
     }
 
-    /// Whether this node has been without most of its zone for so long, as it counts for a workload.
+    /// Returns whether this node has been without a majority of its zone for at least `after`, as measured
+    /// for the workload `name`.
     pub fn is_cut_off(&self, name: &WorkloadName, after: Duration, now: Mono) -> bool {
         let majority = &self.majority;
-        let time = match (majority.since, majority.seen) {
-            (Some(since), _) if since + CATCH_UP <= now => Duration::ZERO,
-            (_, Some(seen)) if !majority.cut_off_from.contains(name) => now.since(seen),
-            (back, _) => majority.last.map_or(Duration::MAX, |last| back.unwrap_or(now).since(last)),
+        let time = match (majority.reachable_since, majority.last_confirmed) {
+            (Some(since), _) if since + CATCH_UP_TIME <= now => Duration::ZERO,
+            (_, Some(seen)) if !majority.cut_off_workloads.contains(name) => now.since(seen),
+            (regained_at, _) => {
+                majority.last_caught_up.map_or(Duration::MAX, |last| regained_at.unwrap_or(now).since(last))
+            }
         };
         time >= after
     }
 
-    /// A node that stood still is back among others once it hears one at this time or later. None if it
-    /// did not.
-    pub fn back_from(&self) -> Option<Mono> {
-        self.majority.slept.then_some(self.watched_since + CATCH_UP)
+    /// Returns the earliest time at which a message from a member proves that this node has rejoined after a
+    /// suspension, or `None` if it was not suspended.
+    pub fn rejoin_threshold(&self) -> Option<Mono> {
+        self.majority.was_suspended.then_some(self.watched_since + CATCH_UP_TIME)
     }
 
-    /// Decides whether records of absent members are kept. A node that `is_back` among others goes by the
-    /// records that still hold, as one that starts: the zone may be smaller by now.
-    pub fn keep_absent(&mut self, now: Mono, is_back: bool, is_scheduled: bool) {
+    /// Decides whether to retain the records of absent members. A node that `has_rejoined` uses only
+    /// unexpired records, as it does at startup, because the zone may have shrunk.
+    pub fn update_record_retention(&mut self, now: Mono, has_rejoined: bool, is_scheduled: bool) {
         let majority = &mut self.majority;
-        let sees_most = majority.since.is_some_and(|since| since + CATCH_UP <= now);
-        majority.slept &= !is_back;
-        majority.keeps_all = majority.has_looked && !sees_most && !is_back && !is_scheduled;
+        let has_majority = majority.reachable_since.is_some_and(|since| since + CATCH_UP_TIME <= now);
+        majority.was_suspended &= !has_rejoined;
+        majority.retains_node_records =
+            majority.has_checked && !has_majority && !has_rejoined && !is_scheduled;
     }
 
-    /// The records that do not expire yet: those of members, for so long at most, while they are kept.
-    pub fn spares(&self, now: Wall, longest: Duration) -> impl Fn(&Record) -> bool + use<> {
-        let keeps_all = self.majority.keeps_all;
-        move |record| keeps_all && record.id().kind == RecordKind::NODE && record.hlc().wall + longest > now
+    /// Returns a predicate for the records that are exempt from expiry: while retention is on, the node
+    /// records that are younger than `max_age`.
+    pub fn expiry_exemption(&self, now: Wall, max_age: Duration) -> impl Fn(&Record) -> bool + use<> {
+        let keeps_all = self.majority.retains_node_records;
+        move |record| keeps_all && record.id().kind == RecordKind::NODE && record.hlc().wall + max_age > now
     }
 }
 

@@ -1,4 +1,4 @@
-//! How far candidates are from what a workload shall be near.
+//! Round-trip times between candidates and the `near` targets of a workload.
 
 use super::view::View;
 use crate::common::microseconds;
@@ -10,13 +10,13 @@ use orbweave_scheduler::policy::Target;
 use orbweave_scheduler::rivals::Phase;
 use std::collections::BTreeSet;
 
-/// Of more nodes than this, the nearest is looked for among so many of them.
-const PLACES_MAX: usize = 64;
+/// Maximum number of a target's nodes that are searched for the nearest one.
+const TARGET_COORDINATES_MAX: usize = 64;
 
 impl View<'_> {
-    /// For each target that a workload shall be near, the nodes that are there.
-    pub(super) fn targets(&self, spec: &WorkloadSpec) -> Vec<BTreeSet<NodeId>> {
-        let there = |target: &Target| match target {
+    /// Returns the nodes that match each `near` target of a workload.
+    pub(super) fn near_targets(&self, spec: &WorkloadSpec) -> Vec<BTreeSet<NodeId>> {
+        let matching_nodes = |target: &Target| match target {
             Target::Node(node) => BTreeSet::from([*node]),
             Target::Labels(labels) => {
                 let meets = |node: &NodeId| self.nodes.get(node).is_some_and(|i| labels.matches(&i.labels));
@@ -25,21 +25,23 @@ impl View<'_> {
             Target::Workload(name) => {
                 let claims = self.catalogue.claims().get(name).into_iter().flatten();
                 let runs = claims.filter(|(_, c)| c.ranges.iter().any(|r| r.phase == Phase::Running));
-                runs.map(|(holder, _)| *holder).filter(|holder| self.holders.counts(*holder)).collect()
+                runs.map(|(holder, _)| *holder)
+                    .filter(|holder| self.holders.claims_are_effective(*holder))
+                    .collect()
             }
         };
-        spec.policy().near.iter().map(|near| there(&near.to)).collect()
+        spec.policy().near.iter().map(|near| matching_nodes(&near.to)).collect()
     }
 
-    /// The round trip from a node to the nearest of others. This node measured its own links; between two
-    /// others it estimates by coordinates, and `places` are those of `others`. In a new mesh most
-    /// coordinates are missing until node records were refreshed once, and where distances differ by little
-    /// an estimate may choose the wrong node.
+    /// Returns the round-trip time from `node` to the nearest of `others`. It is measured for this node's own
+    /// links, and otherwise estimated from `coordinates`, which are those of `others`. In a new mesh, most
+    /// coordinates are missing until node records have been refreshed once. If distances are similar, an
+    /// estimate may select the wrong node.
     pub(super) fn round_trip(
         &self,
         node: NodeId,
         others: &BTreeSet<NodeId>,
-        places: &[Coordinate],
+        coordinates: &[Coordinate],
     ) -> RoundTrip {
         let measured = |peer: NodeId| self.links.rtt(peer).map(microseconds);
         if others.contains(&node) {
@@ -52,28 +54,28 @@ impl View<'_> {
         } else if others.contains(&self.me) {
             measured(node).map_or(RoundTrip::Unknown, RoundTrip::Measured)
         } else {
-            self.estimate(node, places)
+            self.estimate_round_trip(node, coordinates)
         }
     }
 
-    /// The coordinates of nodes, as far as they are sure. None where this node is among them: it measured its
-    /// round trips.
-    pub(super) fn places_of(&self, nodes: &BTreeSet<NodeId>) -> Vec<Coordinate> {
+    /// Returns the reliable network coordinates of `nodes`. The result is empty if this node is among them,
+    /// because measurements are used instead.
+    pub(super) fn reliable_coordinates(&self, nodes: &BTreeSet<NodeId>) -> Vec<Coordinate> {
         if nodes.contains(&self.me) {
             return Vec::new();
         }
-        let places = nodes.iter().filter_map(|node| self.members.place_of(*node));
-        places.filter(Coordinate::is_sure).take(PLACES_MAX).collect()
+        let coordinates = nodes.iter().filter_map(|node| self.members.coordinate_of(*node));
+        coordinates.filter(Coordinate::is_sure).take(TARGET_COORDINATES_MAX).collect()
     }
 
-    /// The estimated round trip from a node to the nearest of these places.
-    fn estimate(&self, node: NodeId, places: &[Coordinate]) -> RoundTrip {
-        if places.is_empty() {
+    /// Estimates the round-trip time from `node` to the nearest of `coordinates`.
+    fn estimate_round_trip(&self, node: NodeId, coordinates: &[Coordinate]) -> RoundTrip {
+        if coordinates.is_empty() {
             return RoundTrip::Unknown;
         }
-        let here = self.members.place_of(node).filter(Coordinate::is_sure);
+        let here = self.members.coordinate_of(node).filter(Coordinate::is_sure);
         let Some(here) = here else { return RoundTrip::Unknown };
-        let nearest = places.iter().map(|there| here.distance_us(there)).min();
+        let nearest = coordinates.iter().map(|there| here.distance_us(there)).min();
         nearest.map_or(RoundTrip::Unknown, RoundTrip::Estimated)
     }
 }

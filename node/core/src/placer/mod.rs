@@ -1,8 +1,9 @@
-//! The placer: [which slots are vacant](review) and when this node acts on them, [to which candidate](candidates)
-//! it [offers](offers) them, and which of its own slots [move](rebalancing) to members that came up.
+//! The placer. It [finds vacant slots](review) and schedules them, [evaluates candidates](candidates),
+//! [offers](offers) the slots to them, and [rebalances](rebalancing) this node's slots to new members.
 //!
-//! What decides reads the rest of the node through a [view](view), and changes nothing. What changes the placer
-//! is given such a decision, and the [`Context`]. So each decision can be tested alone.
+//! Methods that make a decision read the rest of the node through a [view](view) and have no side effects.
+//! Methods that mutate the placer take such a decision and the [`Context`]. Each decision can therefore be
+//! tested in isolation.
 
 mod candidates;
 mod distances;
@@ -17,31 +18,32 @@ pub(crate) use vacancies::Vacancy;
 
 use crate::catalogue::{Catalogue, Desired};
 use crate::context::Context;
-use candidates::Answered;
+use candidates::CandidateReport;
 use orbweave_model::{Mono, NodeId, WorkloadName};
 use rebalancing::Rebalancing;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use vacancies::Vacancies;
 
-/// How long a node that learns of others places nothing: what it believes of them is not worth much yet.
-pub(crate) const SETTLE: Duration = Duration::from_secs(4);
-/// The same for a node that knows of no other.
-const SETTLE_ALONE: Duration = Duration::from_secs(1);
-/// The same for a node that others took for dead.
-pub(crate) const SETTLE_RENEWED: Duration = Duration::from_secs(2);
+/// How long a node suspends placement when it first learns of other nodes, because its view of them is still
+/// unreliable.
+pub(crate) const SETTLE_TIME: Duration = Duration::from_secs(4);
+/// How long a node that knows no other node suspends placement.
+const SETTLE_TIME_ALONE: Duration = Duration::from_secs(1);
+/// How long a node suspends placement after its peers declared it down.
+pub(crate) const SETTLE_TIME_AFTER_DECLARED_DOWN: Duration = Duration::from_secs(2);
 
-/// What this node is about to place.
+/// This node's placement state: vacant slots, pending offers and rebalancing.
 #[derive(Debug)]
 pub(crate) struct Placer {
-    /// Whether this node knows enough of others to place anything.
+    /// Whether this node knows enough about its peers to place slots.
     is_settled: bool,
-    /// It does not before.
+    /// Earliest time at which placement may start.
     settles_at: Mono,
     vacancies: Vacancies,
-    /// The last answer of each candidate.
-    answers: BTreeMap<NodeId, Answered>,
-    /// Offers made in this life: each has a number.
+    /// The resources and load that each candidate reported in its last response.
+    candidate_reports: BTreeMap<NodeId, CandidateReport>,
+    /// Number of offers made since the process started. Used to assign offer IDs.
     offer_count: u64,
     rebalancing: Rebalancing,
 }
@@ -50,70 +52,72 @@ impl Placer {
     pub fn new(now: Mono) -> Self {
         Self {
             is_settled: false,
-            settles_at: now + SETTLE_ALONE,
+            settles_at: now + SETTLE_TIME_ALONE,
             vacancies: Vacancies::default(),
-            answers: BTreeMap::new(),
+            candidate_reports: BTreeMap::new(),
             offer_count: 0,
             rebalancing: Rebalancing::default(),
         }
     }
 
-    /// When it wants to act next.
+    /// Returns the time of the next scheduled action.
     pub fn next_due(&self) -> Option<Mono> {
         let settles = (!self.is_settled).then_some(self.settles_at);
         [settles, self.vacancies.next_due(), self.rebalancing.next_due()].into_iter().flatten().min()
     }
 
-    /// Whether this node knows its zone well enough to place slots.
+    /// Returns whether this node knows its zone well enough to place slots.
     pub fn is_settled(&self) -> bool {
         self.is_settled
     }
 
-    /// Places nothing for so long.
+    /// Suspends placement for at least `time`.
     pub fn pause(&mut self, now: Mono, time: Duration) {
         self.settles_at = self.settles_at.max(now + time);
         self.is_settled = false;
-        // Ranks among members that are not known yet mean nothing.
+        // Placer ranks are meaningless while the membership is incomplete.
         self.vacancies.clear();
     }
 
-    /// Ends the pause in time. Whether it ended just now: then every workload is to be evaluated.
+    /// Resumes placement if the pause has elapsed. Returns `true` if this call resumed it, in which case
+    /// every workload must be evaluated.
     pub fn settle(&mut self, ctx: &Context) -> bool {
         let now = ctx.now.mono;
         if self.is_settled || now < self.settles_at {
             return false;
         }
         if ctx.clock.is_disputed(now) {
-            // Each of two nodes may take the other for gone: neither starts what the other runs.
-            self.settles_at = now + SETTLE_ALONE;
+            // While clocks disagree, two nodes may each consider the other down. Wait, so that neither
+            // duplicates the other's replicas.
+            self.settles_at = now + SETTLE_TIME_ALONE;
             return false;
         }
         self.is_settled = true;
         true
     }
 
-    /// What is known of the lot of a slot, if any of it is vacant.
+    /// Returns the vacancy of the batch that contains `slot`, if the batch has vacant slots.
     pub fn vacancy(&self, catalogue: &Catalogue, name: &WorkloadName, slot: u32) -> Option<&Vacancy> {
-        let lot = catalogue.workloads().get(name).map(Desired::lot)?;
-        self.vacancies.get(&(name.clone(), slot - slot % lot))
+        let batch_size = catalogue.workloads().get(name).map(Desired::batch_size)?;
+        self.vacancies.get(&(name.clone(), slot - slot % batch_size))
     }
 
-    /// How many lots have vacant slots.
+    /// Returns the number of batches that have vacant slots.
     pub fn vacancy_count(&self) -> usize {
         self.vacancies.len()
     }
 
-    /// How many candidates answered of late.
-    pub fn answer_count(&self) -> usize {
-        self.answers.len()
+    /// Returns the number of candidates that responded recently.
+    pub fn candidate_report_count(&self) -> usize {
+        self.candidate_reports.len()
     }
 
-    /// The workloads with vacant slots, once for each lot.
+    /// Returns the workloads that have vacant slots, once per batch.
     pub fn vacant_workloads(&self) -> impl Iterator<Item = &WorkloadName> {
         self.vacancies.iter().map(|((name, _), _)| name)
     }
 
-    /// Those of them that a node was offered of late.
+    /// Returns the workloads whose vacant slots were recently offered to `node`.
     pub fn workloads_offered_to(&self, node: NodeId) -> impl Iterator<Item = &WorkloadName> {
         self.vacancies
             .iter()

@@ -1,14 +1,14 @@
-//! Rebalancing: a node that holds more than its share hands slots, one at a time, to members that came up.
+//! Rebalancing: a node that holds more than its share of slots hands them over to new members, one at a time.
 //!
-//! A hand-over is an offer by the holder of the slot. The newcomer claims the slot at a higher epoch; the holder
-//! goes on until it runs there, and then drains as a rival that lost. So no replica is missing meanwhile, and no
-//! message is needed but those of placing.
+//! A hand-over is an offer made by the slot's holder. The newcomer claims the slot at a higher epoch. The old
+//! replica keeps serving until the new one is running, and then drains because its claim has lost the
+//! conflict. No replica is missing at any time, and only the regular placement messages are needed.
 //!
-//! Slots move one by one, and only for the first two minutes: in a large zone a newcomer then still holds less
-//! than its share.
+//! Slots move one by one, and only during the first two minutes, so in a large zone a newcomer may end up
+//! with less than its share.
 
 use super::Placer;
-use super::view::{OwnSlot, View};
+use super::view::{LocalSlot, View};
 use crate::catalogue::{Catalogue, Desired};
 use crate::claim::{Claim, EPOCH_MAX};
 use crate::context::Context;
@@ -25,40 +25,42 @@ use orbweave_scheduler::verdict::Verdict;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// A newcomer is given slots from then on: what it held before a restart is known again, and what was vacant is
-/// placed.
-const GIVEN_AFTER: Duration = Duration::from_secs(15);
-/// Arrivals of a member, each within this time of the last, are counted. From the third on it waits four times as
-/// long each time, up to this time: a node whose links come and go must not take slots along each time.
+/// Delay before a newcomer is offered slots. By then, its claims from before a restart are known again and
+/// vacant slots have been placed.
+const NEWCOMER_DELAY: Duration = Duration::from_secs(15);
+/// Maximum interval between two arrivals of a member for them to count as flapping. From the third arrival
+/// on, the delay before it is offered slots quadruples each time, up to this value, so that a node with
+/// unstable links does not attract slots repeatedly.
 pub(crate) const FLAP_WINDOW: Duration = Duration::from_secs(3_600);
-/// It is given slots for so long.
-const GIVEN_FOR: Duration = Duration::from_secs(105);
-/// Between two slots that this node hands over.
-const REVIEW_EVERY: Duration = Duration::from_secs(3);
-/// Each node that gives before this one has so much time, in which the claim on its slot is seen.
-const TURN: Duration = Duration::from_millis(250);
-/// A slot stays so long where it is, at least.
-const STAYS_FOR: Duration = Duration::from_secs(60);
-/// An answer comes within this time, and then a claim.
+/// Length of the period in which a newcomer is offered slots.
+const NEWCOMER_WINDOW: Duration = Duration::from_secs(105);
+/// Interval between two hand-overs by this node.
+const REVIEW_INTERVAL: Duration = Duration::from_secs(3);
+/// Delay for each node that ranks before this one, which leaves time for the claim on that node's slot to
+/// arrive.
+const DELAY_PER_RANK: Duration = Duration::from_millis(250);
+/// Minimum time for which a slot must have been running before it may move.
+const MIN_RUN_TIME: Duration = Duration::from_secs(60);
+/// Timeout for the response to a hand-over offer, and again for the claim that follows.
 const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(5);
-/// A newcomer that did not take a slot is given none for so long.
-const REFUSAL_HOLDS: Duration = Duration::from_secs(10);
-/// Slots of which the best to give is chosen.
-const WEIGHED_MAX: usize = 64;
+/// How long a newcomer is skipped after it failed to take a slot.
+const REFUSAL_COOLDOWN: Duration = Duration::from_secs(10);
+/// Maximum number of slots that are compared when choosing one to hand over.
+const COMPARED_SLOTS_MAX: usize = 64;
 
-/// Members that came up of late, and what this node gives them.
+/// Rebalancing state: the members that came up recently, and the hand-over in progress.
 #[derive(Debug, Default)]
 pub(super) struct Rebalancing {
     newcomers: BTreeMap<NodeId, Newcomer>,
-    /// Newcomers that are given nothing, and until when.
-    passed_over: BTreeMap<NodeId, Mono>,
-    /// What a newcomer refused is not offered to it again.
+    /// Newcomers that are temporarily offered no slots, with the time at which that ends.
+    skipped_until: BTreeMap<NodeId, Mono>,
+    /// Slots that a newcomer refused. They are not offered to it again.
     refused: BTreeSet<(NodeId, (WorkloadName, u32))>,
-    /// None while there is no newcomer.
+    /// Time of the next rebalancing review, or `None` if there are no newcomers.
     next_review: Option<Mono>,
-    /// Whether the nodes that give before this one have had their time.
+    /// Whether this node has already waited for the nodes that rank before it.
     has_waited: bool,
-    offer: Option<HandOver>,
+    hand_over: Option<HandOver>,
 }
 
 impl Rebalancing {
@@ -67,202 +69,209 @@ impl Rebalancing {
     }
 }
 
-/// A member that came up.
+/// A member that came up recently.
 #[derive(Debug, Clone, Copy)]
 struct Newcomer {
     up_at: Mono,
-    /// How often it came up, each time soon after the last.
-    times: u32,
+    /// Number of times that the member came up in quick succession.
+    arrivals: u32,
 }
 
 impl Newcomer {
-    fn given_from(&self) -> Mono {
+    fn eligible_from(&self) -> Mono {
         // From the third time on, each return quadruples the delay.
-        let doublings = self.times.saturating_sub(2).saturating_mul(2);
-        self.up_at + Backoff { first: GIVEN_AFTER, longest: FLAP_WINDOW }.after(doublings)
+        let doublings = self.arrivals.saturating_sub(2).saturating_mul(2);
+        self.up_at + Backoff { initial: NEWCOMER_DELAY, max: FLAP_WINDOW }.delay(doublings)
     }
 
-    fn given_until(&self) -> Mono {
-        self.given_from() + GIVEN_FOR
+    fn eligible_until(&self) -> Mono {
+        self.eligible_from() + NEWCOMER_WINDOW
     }
 }
 
-/// A slot that a newcomer is offered.
+/// A pending offer of a slot to a newcomer.
 #[derive(Debug)]
 struct HandOver {
     id: u64,
     to: NodeId,
     key: (WorkloadName, u32),
-    until: Mono,
-    /// Whether the offer was accepted: a claim is to follow.
+    deadline: Mono,
+    /// Whether the offer was accepted, so that a claim is expected.
     is_accepted: bool,
 }
 
-/// What this node does for newcomers.
+/// The result of a rebalancing review.
 #[derive(Debug, Default)]
-pub(crate) struct Balance {
-    /// Whether the hand-over under way is over.
-    is_over: bool,
-    /// Newcomers that did not claim what they accepted, or for which no slot here is suitable.
-    passed_over: Vec<NodeId>,
-    next: Next,
+pub(crate) struct RebalanceDecision {
+    /// Whether the pending hand-over has completed or timed out.
+    is_hand_over_finished: bool,
+    /// Newcomers to skip: they accepted a slot but did not claim it, or no local slot suits them.
+    skipped: Vec<NodeId>,
+    action: RebalanceAction,
 }
 
 #[derive(Debug, Default)]
-enum Next {
+enum RebalanceAction {
     #[default]
     Nothing,
-    /// So many others give before this node.
+    /// Wait for this many other nodes to hand over a slot first.
     Wait(u32),
-    Offer(Gift),
+    Offer(SlotTransfer),
 }
 
-/// A slot for a newcomer.
+/// A slot that this node could hand over to a newcomer.
 #[derive(Debug)]
-struct Gift {
+struct SlotTransfer {
     to: NodeId,
-    name: String,
-    /// How much better a place the newcomer is.
-    gain: i64,
-    /// Without its number.
+    node_name: String,
+    /// Amount by which the newcomer's placement score exceeds this node's.
+    score_gain: i64,
+    /// The offer, without an ID yet.
     offer: Offer,
 }
 
 impl Placer {
-    /// A member came up, so many times of late.
-    pub fn on_newcomer(&mut self, now: Mono, node: NodeId, times: u32, holds_any: bool) {
-        // A node that has not settled cannot tell who is new. If it holds nothing, it has nothing to give.
+    /// Records that a member came up. `arrivals` is the number of times that it did so recently.
+    pub fn on_newcomer(&mut self, now: Mono, node: NodeId, arrivals: u32, holds_any: bool) {
+        // A node that has not settled cannot determine which members are new. If it also holds no slots, it
+        // has none to hand over.
         if !self.is_settled && !holds_any {
             return;
         }
-        let newcomer = Newcomer { up_at: now, times };
+        let newcomer = Newcomer { up_at: now, arrivals };
         self.rebalancing.newcomers.insert(node, newcomer);
-        let next = self.rebalancing.next_review.get_or_insert(newcomer.given_from());
-        *next = newcomer.given_from().min(*next);
+        let next = self.rebalancing.next_review.get_or_insert(newcomer.eligible_from());
+        *next = newcomer.eligible_from().min(*next);
     }
 
-    /// Begins a review of newcomers, if that is due.
-    pub fn begin_balance(&mut self, now: Mono) -> bool {
-        let Rebalancing { newcomers, passed_over, refused, next_review, .. } = &mut self.rebalancing;
+    /// Starts a rebalancing review if one is due, and returns whether it did.
+    pub fn start_rebalance(&mut self, now: Mono) -> bool {
+        let Rebalancing { newcomers, skipped_until: passed_over, refused, next_review, .. } =
+            &mut self.rebalancing;
         if next_review.is_none_or(|at| at > now) {
             return false;
         }
-        newcomers.retain(|_, newcomer| newcomer.given_until() > now);
+        newcomers.retain(|_, newcomer| newcomer.eligible_until() > now);
         refused.retain(|(to, _)| newcomers.contains_key(to));
         passed_over.retain(|_, until| *until > now);
-        *next_review = newcomers.values().map(|n| n.given_from().max(now + REVIEW_EVERY)).min();
+        *next_review = newcomers.values().map(|n| n.eligible_from().max(now + REVIEW_INTERVAL)).min();
         true
     }
 
-    /// Which newcomer is given which slot, if it is this node's turn.
-    pub fn balance(&self, view: &View<'_>) -> Balance {
-        let mut balance = Balance::default();
-        if self.rebalancing.offer.is_none() && !self.holds_more_than_a_newcomer(view) {
-            return balance;
+    /// Decides which slot, if any, this node should offer to which newcomer.
+    pub fn decide_rebalance(&self, view: &View<'_>) -> RebalanceDecision {
+        let mut decision = RebalanceDecision::default();
+        if self.rebalancing.hand_over.is_none() && !self.holds_more_than_a_newcomer(view) {
+            return decision;
         }
-        // A hand-over ends where the newcomer's claim is seen. One that does not answer, or accepts and does not
-        // claim, is passed over, so that others have their turn.
-        if let Some(HandOver { to, key, until, .. }) = &self.rebalancing.offer {
+        // A hand-over completes when the newcomer's claim arrives. A newcomer that does not respond, or
+        // accepts but does not claim, is skipped so that it does not block the others.
+        if let Some(HandOver { to, key, deadline: until, .. }) = &self.rebalancing.hand_over {
             let is_claimed = view.holders.holdings(&key.0, key.1).iter().any(|h| h.holder == *to);
             let is_late = *until <= view.now;
-            balance.is_over = is_claimed || is_late;
-            balance.passed_over.extend((is_late && !is_claimed).then_some(*to));
-            if !balance.is_over {
-                return balance;
+            decision.is_hand_over_finished = is_claimed || is_late;
+            decision.skipped.extend((is_late && !is_claimed).then_some(*to));
+            if !decision.is_hand_over_finished {
+                return decision;
             }
         }
-        let is_bystander =
+        let is_inactive =
             !self.is_settled || view.is_leaving || view.info.is_scheduled() || view.members.in_self_doubt();
-        if is_bystander {
-            return balance;
+        if is_inactive {
+            return decision;
         }
-        let loads = self.loads(view, &balance.passed_over);
-        let Some(Turn { to, rank }) = newcomers::turn(view.me, &loads) else { return balance };
+        let loads = self.member_loads(view, &decision.skipped);
+        let Some(Turn { to, rank }) = newcomers::turn(view.me, &loads) else { return decision };
         if rank > 0 && !self.rebalancing.has_waited {
-            balance.next = Next::Wait(rank);
-        } else if let Some(gift) = self.best_gift(view, to) {
-            balance.next = Next::Offer(gift);
+            decision.action = RebalanceAction::Wait(rank);
+        } else if let Some(transfer) = self.best_transfer(view, to) {
+            decision.action = RebalanceAction::Offer(transfer);
         } else {
-            balance.passed_over.push(to);
+            decision.skipped.push(to);
         }
-        balance
+        decision
     }
 
-    /// Carries it out.
-    pub fn apply_balance(&mut self, ctx: &mut Context, balance: Balance) {
+    /// Applies a rebalancing decision.
+    pub fn apply_rebalance(&mut self, ctx: &mut Context, decision: RebalanceDecision) {
         let (now, rebalancing) = (ctx.now.mono, &mut self.rebalancing);
-        if balance.is_over {
-            rebalancing.offer = None;
+        if decision.is_hand_over_finished {
+            rebalancing.hand_over = None;
         }
         rebalancing
-            .passed_over
-            .extend(balance.passed_over.into_iter().map(|node| (node, now + REFUSAL_HOLDS)));
-        rebalancing.has_waited = matches!(balance.next, Next::Wait(_));
-        match balance.next {
-            Next::Nothing => {}
-            Next::Wait(rank) => rebalancing.next_review = Some(now + TURN.saturating_mul(rank)),
-            Next::Offer(Gift { to, name, offer, .. }) => {
+            .skipped_until
+            .extend(decision.skipped.into_iter().map(|node| (node, now + REFUSAL_COOLDOWN)));
+        rebalancing.has_waited = matches!(decision.action, RebalanceAction::Wait(_));
+        match decision.action {
+            RebalanceAction::Nothing => {}
+            RebalanceAction::Wait(rank) => {
+                rebalancing.next_review = Some(now + DELAY_PER_RANK.saturating_mul(rank))
+            }
+            RebalanceAction::Offer(SlotTransfer { to, node_name: name, offer, .. }) => {
                 self.offer_count += 1;
                 let offer = Offer { id: self.offer_count, ..offer };
                 let key = (offer.workload.clone(), offer.slot);
-                let text = format!("{}/{} is offered to {name}, which came up", key.0, key.1);
+                let text = format!("offered {}/{} to new member {name}", key.0, key.1);
                 ctx.notify(Event::new(EventKind::OfferSent, text).of(&key.0).slot(key.1).about(to));
                 let until = now + HAND_OVER_TIMEOUT;
-                rebalancing.offer = Some(HandOver { id: offer.id, to, key, until, is_accepted: false });
+                rebalancing.hand_over =
+                    Some(HandOver { id: offer.id, to, key, deadline: until, is_accepted: false });
                 ctx.emit(Output::Datagram { to, bytes: Message::Offer(offer).encode() });
             }
         }
     }
 
-    /// Whether this answer is that of a newcomer to the hand-over under way.
-    pub fn is_of_newcomer(&self, from: NodeId, answer: &Answer) -> bool {
-        let offer = self.rebalancing.offer.as_ref();
-        offer.is_some_and(|offer| (offer.id, offer.to) == (answer.id, from) && !offer.is_accepted)
+    /// Returns whether `response` belongs to the pending hand-over offer.
+    pub fn is_hand_over_response(&self, from: NodeId, response: &Answer) -> bool {
+        let offer = self.rebalancing.hand_over.as_ref();
+        offer.is_some_and(|offer| (offer.id, offer.to) == (response.id, from) && !offer.is_accepted)
     }
 
-    /// A newcomer, which has this name, answered the offer of a slot, while this node keeps so many.
-    pub fn on_newcomer_answer(
+    /// Handles the response to a hand-over offer from the newcomer named `name`. `kept` is the number of
+    /// slots that this node holds and is not draining.
+    pub fn on_hand_over_response(
         &mut self,
         ctx: &mut Context,
         from: NodeId,
         name: &str,
-        answer: &Answer,
+        response: &Answer,
         kept: u32,
     ) {
         let now = ctx.now.mono;
-        let Some(offer) = self.rebalancing.offer.take() else { return };
+        let Some(offer) = self.rebalancing.hand_over.take() else { return };
         let (workload, slot) = (&offer.key.0, offer.key.1);
         let event = |kind, text| Event::new(kind, text).of(workload).slot(slot).about(from);
-        if answer.verdict == Verdict::Fits {
-            let text = format!("{workload}/{slot} is handed over to {name}");
-            let why = format!("it came up and holds {} slots, this node {kept}", answer.load);
+        if response.verdict == Verdict::Fits {
+            let text = format!("handing over {workload}/{slot} to {name}");
+            let why = format!("the new member holds {} slots and this node holds {kept}", response.load);
             ctx.notify(event(EventKind::HandedOver, text).because(why));
             let until = now + HAND_OVER_TIMEOUT;
-            self.rebalancing.offer = Some(HandOver { until, is_accepted: true, ..offer });
+            self.rebalancing.hand_over = Some(HandOver { deadline: until, is_accepted: true, ..offer });
             return;
         }
-        let text = format!("{name} does not take {workload}/{slot}");
-        ctx.notify(event(EventKind::OfferRefused, text).because(answer.verdict.to_string()));
-        self.rebalancing.passed_over.insert(from, now + REFUSAL_HOLDS);
+        let text = format!("{name} refused {workload}/{slot}");
+        ctx.notify(event(EventKind::OfferRefused, text).because(response.verdict.to_string()));
+        self.rebalancing.skipped_until.insert(from, now + REFUSAL_COOLDOWN);
         self.rebalancing.refused.insert((from, offer.key));
     }
 
-    /// What each member that is alive holds by its claims, and this node in truth.
-    fn loads(&self, view: &View<'_>, passed_over: &[NodeId]) -> Vec<Load> {
+    /// Returns the number of slots on each live member: from its claims for a peer, and from local state for
+    /// this node.
+    fn member_loads(&self, view: &View<'_>, passed_over: &[NodeId]) -> Vec<Load> {
         let mut slots: BTreeMap<NodeId, u32> = view.members.alive().map(|node| (node, 0)).collect();
         for (name, claims) in view.catalogue.claims() {
             let wanted = slots_wanted(view.catalogue, name);
             for (holder, claim) in claims {
                 if let Some(slots) = slots.get_mut(holder) {
-                    *slots = slots.saturating_add(kept(claim, wanted));
+                    *slots = slots.saturating_add(count_active_slots(claim, wanted));
                 }
             }
         }
-        slots.insert(view.me, view.kept_here());
+        slots.insert(view.me, view.active_slot_count());
         let is_newcomer = |node: NodeId| {
             let newcomer = self.rebalancing.newcomers.get(&node);
-            newcomer.is_some_and(|newcomer| newcomer.given_from() <= view.now)
-                && !self.rebalancing.passed_over.contains_key(&node)
+            newcomer.is_some_and(|newcomer| newcomer.eligible_from() <= view.now)
+                && !self.rebalancing.skipped_until.contains_key(&node)
                 && !passed_over.contains(&node)
                 && view.catalogue.service(node) == Service::Open
         };
@@ -270,44 +279,47 @@ impl Placer {
         slots.into_iter().map(load).collect()
     }
 
-    /// Whether this node may have anything to give. Most have not, and need not compare all members.
+    /// Returns whether this node may have a slot to hand over. This quick check saves most nodes from
+    /// comparing all members.
     fn holds_more_than_a_newcomer(&self, view: &View<'_>) -> bool {
-        let Some(most) = view.kept_here().checked_sub(DIFFERENCE) else { return false };
+        let Some(load_threshold) = view.active_slot_count().checked_sub(DIFFERENCE) else { return false };
         let newcomers = self.rebalancing.newcomers.iter();
-        let mut open = newcomers.filter(|(_, newcomer)| newcomer.given_from() <= view.now);
-        open.any(|(node, _)| view.load_by_claims(*node) <= most)
+        let mut open = newcomers.filter(|(_, newcomer)| newcomer.eligible_from() <= view.now);
+        open.any(|(node, _)| view.load_by_claims(*node) <= load_threshold)
     }
 
-    /// The slot for which a newcomer is the better place by most.
-    fn best_gift(&self, view: &View<'_>, to: NodeId) -> Option<Gift> {
+    /// Returns the transfer to newcomer `to` that improves the placement score the most.
+    fn best_transfer(&self, view: &View<'_>, to: NodeId) -> Option<SlotTransfer> {
         let labels = &view.nodes.get(&to)?.labels;
         let is_open = |key: &(WorkloadName, u32)| {
             let desired = view.catalogue.workloads().get(&key.0);
             desired.is_some_and(|desired| desired.spec.requires.matches(labels))
                 && !self.rebalancing.refused.contains(&(to, key.clone()))
         };
-        let slots = view.own.slots().filter(|slot| view.may_move(slot) && is_open(slot.key));
-        let gifts = slots.take(WEIGHED_MAX).filter_map(|slot| self.gift(view, &slot, to));
-        gifts.max_by_key(|gift| gift.gain)
+        let slots = view.local.slots().filter(|slot| view.may_move(slot) && is_open(slot.key));
+        let transfers =
+            slots.take(COMPARED_SLOTS_MAX).filter_map(|slot| self.evaluate_transfer(view, &slot, to));
+        transfers.max_by_key(|transfer| transfer.score_gain)
     }
 
-    /// A slot that this node runs alone as a gift, if the newcomer can take it and is a better place.
-    fn gift(&self, view: &View<'_>, held: &OwnSlot<'_>, to: NodeId) -> Option<Gift> {
+    /// Returns the transfer of a slot that only this node runs, if the newcomer can take the slot and scores
+    /// higher.
+    fn evaluate_transfer(&self, view: &View<'_>, held: &LocalSlot<'_>, to: NodeId) -> Option<SlotTransfer> {
         let (name, slot) = (&held.key.0, held.key.1);
         let desired = view.catalogue.workloads().get(name)?;
         let spec = &desired.spec;
-        let mut nodes = if spec.policy().looks_around() { view.nodes_to_ask(spec) } else { vec![to] };
+        let mut nodes = if spec.policy().looks_around() { view.eligible_nodes(spec) } else { vec![to] };
         nodes.retain(|node| *node != view.me);
         nodes.push(view.me);
         let mut candidates = self.candidates(view, &nodes, name, spec);
         view.remove_slot(&mut candidates, name, slot, spec);
         for candidate in &mut candidates {
-            // A holder is no nearer to itself than others are to the node that would place the slot.
+            // Ignore latency, so that the holder gains no advantage from its zero distance to itself.
             candidate.rtt_us = Some(0);
         }
         let choice = Choice::new(desired.need(name, slot), &candidates);
-        let of = |node: NodeId| candidates.iter().find(|candidate| candidate.node == node);
-        let (there, here) = (of(to)?, of(view.me)?);
+        let find_candidate = |node: NodeId| candidates.iter().find(|candidate| candidate.node == node);
+        let (there, here) = (find_candidate(to)?, find_candidate(view.me)?);
         let score = choice.score(there);
         let gain = score.saturating_sub(choice.score(here));
         let loses = spec.reconcile == Some(Reconcile::BestScore) && score <= held.score;
@@ -324,48 +336,49 @@ impl Placer {
             score,
             count: None,
         };
-        Some(Gift { to, name: view.members.name(to), gain, offer })
+        Some(SlotTransfer { to, node_name: view.members.name(to), score_gain: gain, offer })
     }
 }
 
 impl View<'_> {
-    /// Slots that this node holds and does not drain.
-    pub fn kept_here(&self) -> u32 {
-        self.own.slots().filter(|slot| slot.phase != Phase::Draining).count() as u32
+    /// Returns the number of slots that this node holds and is not draining.
+    pub fn active_slot_count(&self) -> u32 {
+        self.local.slots().filter(|slot| slot.phase != Phase::Draining).count() as u32
     }
 
-    /// Slots that another node holds by its claims and does not drain.
+    /// Returns the number of slots that `holder` claims and is not draining.
     fn load_by_claims(&self, holder: NodeId) -> u32 {
         let claims = self.catalogue.claimed_by(holder).iter().filter_map(|name| {
             let claim = self.catalogue.claims().get(name)?.get(&holder)?;
-            Some(kept(claim, slots_wanted(self.catalogue, name)))
+            Some(count_active_slots(claim, slots_wanted(self.catalogue, name)))
         });
         claims.fold(0, u32::saturating_add)
     }
 
-    /// Whether another node holds so much more that this one may take a slot that it runs.
-    pub fn may_relieve(&self, holder: NodeId) -> bool {
-        self.load_by_claims(holder) >= self.kept_here().saturating_add(DIFFERENCE)
+    /// Returns whether `holder` has enough more slots than this node that this node may take over one of
+    /// them.
+    pub fn may_take_over_from(&self, holder: NodeId) -> bool {
+        self.load_by_claims(holder) >= self.active_slot_count().saturating_add(DIFFERENCE)
     }
 
-    /// Whether a slot that this node holds has no reason to stay.
-    fn may_move(&self, held: &OwnSlot<'_>) -> bool {
+    /// Returns whether a local slot may be moved by rebalancing.
+    fn may_move(&self, held: &LocalSlot<'_>) -> bool {
         let (name, slot) = (&held.key.0, held.key.1);
         let Some(desired) = self.catalogue.workloads().get(name) else { return false };
         let is_settled =
-            held.phase == Phase::Running && !held.is_staged && held.since + STAYS_FOR <= self.now;
-        let wins = match desired.rule() {
+            held.phase == Phase::Running && !held.is_staged && held.since + MIN_RUN_TIME <= self.now;
+        let wins = match desired.conflict_policy() {
             Reconcile::KeepNewest => held.epoch < EPOCH_MAX,
             Reconcile::KeepOriginal => false,
             Reconcile::BestScore => true,
         };
         is_settled
             && wins
-            && !self.own.is_rolling_out(name)
+            && !self.local.is_rolling_out(name)
             && self.holders.holdings(name, slot).iter().all(|h| h.holder == self.me && !h.yields)
             && slot < desired.slots()
             && !desired.is_on_each_node()
-            // It would be missing until its lease is over.
+            // A replica of exclusive work would be missing until its lease expires.
             && desired.spec.exclusive.is_none()
             && self.zones.assignment(self.catalogue, name, slot) == Assignment::Here
     }
@@ -375,8 +388,8 @@ fn slots_wanted(catalogue: &Catalogue, name: &WorkloadName) -> u32 {
     catalogue.workloads().get(name).map_or(0, Desired::slots)
 }
 
-/// How many of so many wanted slots a claim keeps: those beyond are no load.
-fn kept(claim: &Claim, wanted: u32) -> u32 {
+/// Counts the slots of a claim that are not draining. Slots numbered `wanted` or higher do not count as load.
+fn count_active_slots(claim: &Claim, wanted: u32) -> u32 {
     let kept = claim.ranges.iter().filter(|range| range.phase != Phase::Draining);
     kept.map(|range| range.slots.end.min(wanted).saturating_sub(range.slots.start))
         .fold(0, u32::saturating_add)

@@ -1,4 +1,5 @@
-//! Which slots are vacant, and when this node acts on them: every node finds the same, and they act in turn.
+//! Finds vacant slots and schedules this node's attempts to place them. All nodes find the same slots, and
+//! act in order of rank.
 
 use super::Placer;
 use super::vacancies::Vacancy;
@@ -15,82 +16,85 @@ use orbweave_scheduler::rank;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// The placer of rank r waits r of these: long enough to hear of a claim that the one before it led to.
-const TURN: Duration = Duration::from_millis(400);
-/// Placers of a lot that hear of a claim on it at once.
-const PLACERS_TOLD: usize = 3;
-/// Lots of one claim whose placers hear of it at once.
-const LOTS_TOLD_MAX: usize = 4;
+/// Delay per placer rank: the placer of rank r waits r times this long. It leaves time for a claim caused by
+/// the previous placer to arrive.
+const DELAY_PER_RANK: Duration = Duration::from_millis(400);
+/// Number of a batch's placers that are notified of a claim on it immediately.
+const NOTIFIED_PLACERS: usize = 3;
+/// Maximum number of batches per claim whose placers are notified immediately.
+const NOTIFIED_BATCHES_MAX: usize = 4;
 
-/// What is to change of the vacancies of one workload.
+/// The changes to apply to the vacancies of one workload.
 #[derive(Debug, Default, PartialEq)]
-pub(crate) struct Review {
-    /// By lot, closed ones first.
-    steps: Vec<(u32, Step)>,
-    /// Whether this node doubts that it sees others as they are: it waits longer.
+pub(crate) struct VacancyReview {
+    /// The change for each batch, keyed by its first slot. Closed vacancies come first.
+    changes: Vec<(u32, VacancyChange)>,
+    /// Whether this node is in self-doubt (it has lost contact with most of its zone), in which case it waits
+    /// longer.
     in_self_doubt: bool,
 }
 
-/// What changes of one lot.
+/// A change to the vacancy of one batch of slots.
 #[derive(Debug, PartialEq)]
-pub(super) enum Step {
-    /// No slot of it is vacant any more.
+pub(super) enum VacancyChange {
+    /// The batch has no vacant slots left.
     Close,
-    /// More slots are vacant than were offered: the offer stands.
+    /// More slots are vacant than were offered. The offer remains valid.
     Widen(SlotRange),
-    /// The candidate took some of the slots that it was offered: the others are offered at once.
+    /// The candidate took only some of the offered slots. The rest are offered immediately.
     OfferRest(SlotRange),
-    /// These slots are vacant, and so many others place them before this node.
+    /// The slots are vacant, and the given number of placers rank before this node.
     Wait(SlotRange, usize),
 }
 
 impl Placer {
-    /// Compares the vacant slots of a workload with what is known of them. Nothing is vacant before this node
-    /// has settled.
-    pub fn review(&self, view: &View<'_>, name: &WorkloadName) -> Review {
+    /// Compares a workload's vacant slots with the tracked vacancies. Returns no changes until this node has
+    /// settled.
+    pub fn review(&self, view: &View<'_>, name: &WorkloadName) -> VacancyReview {
         if !self.is_settled {
-            return Review::default();
+            return VacancyReview::default();
         }
-        let vacant = view.vacant(name);
-        let is_open = |lot: &u32| {
-            vacant.binary_search_by_key(lot, |(lot, _)| *lot).is_ok()
-                || (plant::on(Plant::TimerUnguarded) && view.is_assigned_here(name, *lot))
+        let vacant = view.vacant_ranges(name);
+        let is_open = |batch: &u32| {
+            vacant.binary_search_by_key(batch, |(batch, _)| *batch).is_ok()
+                || (plant::on(Plant::TimerUnguarded) && view.is_assigned_here(name, *batch))
         };
-        let closed = self.vacancies.lots_of(name).filter(|lot| !is_open(lot));
-        let mut steps: Vec<(u32, Step)> = closed.map(|lot| (lot, Step::Close)).collect();
+        let closed = self.vacancies.vacant_batches(name).filter(|batch| !is_open(batch));
+        let mut steps: Vec<(u32, VacancyChange)> =
+            closed.map(|batch| (batch, VacancyChange::Close)).collect();
         let nearby = if vacant.is_empty() { BTreeSet::new() } else { view.placers_nearby(name) };
-        for (lot, slots) in vacant {
-            let wait = || Step::Wait(slots, view.rank(name, lot, &nearby));
-            let step = match self.vacancies.get(&(name.clone(), lot)) {
+        for (batch, slots) in vacant {
+            let wait = || VacancyChange::Wait(slots, view.rank(name, batch, &nearby));
+            let step = match self.vacancies.get(&(name.clone(), batch)) {
                 Some(known) if known.slots == slots => continue,
                 Some(known) if known.offer.is_none() => wait(),
-                Some(known) if known.slots.len() <= slots.len() => Step::Widen(slots),
-                Some(_) => Step::OfferRest(slots),
+                Some(known) if known.slots.len() <= slots.len() => VacancyChange::Widen(slots),
+                Some(_) => VacancyChange::OfferRest(slots),
                 None => wait(),
             };
-            steps.push((lot, step));
+            steps.push((batch, step));
         }
-        Review { steps, in_self_doubt: view.members.in_self_doubt() }
+        VacancyReview { changes: steps, in_self_doubt: view.members.in_self_doubt() }
     }
 
-    /// Carries a review out.
-    pub fn apply(&mut self, ctx: &mut Context, name: &WorkloadName, review: Review) {
+    /// Applies the changes of a vacancy review.
+    pub fn apply_review(&mut self, ctx: &mut Context, name: &WorkloadName, review: VacancyReview) {
         let now = ctx.now.mono;
-        for (lot, step) in review.steps {
-            let key = (name.clone(), lot);
+        for (batch, step) in review.changes {
+            let key = (name.clone(), batch);
             match step {
-                Step::Close => self.vacancies.close(&key),
-                Step::Widen(slots) => {
-                    self.vacancies.change(&key, |vacancy| vacancy.slots = slots);
+                VacancyChange::Close => self.vacancies.close(&key),
+                VacancyChange::Widen(slots) => {
+                    self.vacancies.update(&key, |vacancy| vacancy.slots = slots);
                 }
-                Step::OfferRest(slots) => {
-                    self.vacancies.change(&key, |vacancy| {
+                VacancyChange::OfferRest(slots) => {
+                    self.vacancies.update(&key, |vacancy| {
                         (vacancy.slots, vacancy.offer, vacancy.next_at) = (slots, None, now);
                     });
                 }
-                Step::Wait(slots, rank) => {
-                    let next_at = now + wait_of(ctx, rank, review.in_self_doubt);
-                    let known = self.vacancies.change(&key, |vacancy| {
+                VacancyChange::Wait(slots, rank) => {
+                    let next_at = now + placement_delay(ctx, rank, review.in_self_doubt);
+                    let known = self.vacancies.update(&key, |vacancy| {
                         (vacancy.slots, vacancy.next_at) = (slots, next_at);
                     });
                     if known.is_none() {
@@ -102,49 +106,49 @@ impl Placer {
     }
 }
 
-/// How long the placer of this rank leaves a vacant lot to those before it.
-fn wait_of(ctx: &mut Context, rank: usize, in_self_doubt: bool) -> Duration {
-    let mut wait = TURN.saturating_mul(u32::try_from(rank).unwrap_or(u32::MAX));
-    wait += if rank == 0 { Duration::ZERO } else { ctx.jitter(Duration::ZERO, TURN / 4) };
+/// Returns how long the placer of rank `rank` waits before it places a vacant batch.
+fn placement_delay(ctx: &mut Context, rank: usize, in_self_doubt: bool) -> Duration {
+    let mut wait = DELAY_PER_RANK.saturating_mul(u32::try_from(rank).unwrap_or(u32::MAX));
+    wait += if rank == 0 { Duration::ZERO } else { ctx.jitter(Duration::ZERO, DELAY_PER_RANK / 4) };
     if in_self_doubt { wait * 2 } else { wait }
 }
 
 impl View<'_> {
-    /// Of each lot of a workload the first slots that lie together, are assigned to this zone, and have no
-    /// holder that keeps them; with the first slot of the lot.
-    fn vacant(&self, name: &WorkloadName) -> Vec<(u32, SlotRange)> {
+    /// Returns, for each batch of a workload, the batch's first slot and its first contiguous range of vacant
+    /// slots. A slot is vacant if it is assigned to this zone and has no holder that will keep it.
+    fn vacant_ranges(&self, name: &WorkloadName) -> Vec<(u32, SlotRange)> {
         let Some(desired) = self.catalogue.workloads().get(name) else { return Vec::new() };
         if self.holders.is_cut_off_from(name) {
             return Vec::new();
         }
-        let lot = desired.lot();
-        let held = self.holders.held(name);
-        let held = held.flat_map(|(holder, slots)| self.holders.yielding(name, holder, slots));
+        let batch = desired.batch_size();
+        let held = self.holders.held_ranges(name);
+        let held = held.flat_map(|(holder, slots)| self.holders.split_by_yielding(name, holder, slots));
         let kept = held.filter_map(|(slots, yields)| (!yields).then_some(slots));
         let mut vacant: Vec<(u32, SlotRange)> = self
             .zones
-            .others_here(self.catalogue, name, kept)
-            .flat_map(|slots| slots.lots(lot))
-            .map(|slots| (slots.start - slots.start % lot, slots))
+            .local_slots_except(self.catalogue, name, kept)
+            .flat_map(|slots| slots.lots(batch))
+            .map(|slots| (slots.start - slots.start % batch, slots))
             .collect();
-        vacant.dedup_by_key(|(lot, _)| *lot);
+        vacant.dedup_by_key(|(batch, _)| *batch);
         if desired.is_on_each_node() {
-            vacant.truncate(self.nodes_without(name, &desired.spec));
+            vacant.truncate(self.count_nodes_without_replica(name, &desired.spec));
         }
         vacant
     }
 
-    /// How many nodes may hold some of a workload, and hold none.
-    fn nodes_without(&self, name: &WorkloadName, spec: &WorkloadSpec) -> usize {
+    /// Returns the number of nodes that could hold a slot of a workload but hold none.
+    fn count_nodes_without_replica(&self, name: &WorkloadName, spec: &WorkloadSpec) -> usize {
         let holds = |node: NodeId| {
-            self.catalogue.held_by(name, node) > 0 || (node == self.me && self.own.held_here(name) > 0)
+            self.catalogue.held_by(name, node) > 0 || (node == self.me && self.local.held_here(name) > 0)
         };
-        let may = |node: &NodeId| {
+        let is_missing_replica = |node: &NodeId| {
             self.catalogue.service(*node) == Service::Open
                 && self.nodes.get(node).is_some_and(|info| spec.requires.matches(&info.labels))
                 && !holds(*node)
         };
-        self.nodes_to_ask(spec).iter().filter(|node| may(node)).count()
+        self.eligible_nodes(spec).iter().filter(|node| is_missing_replica(node)).count()
     }
 
     fn is_assigned_here(&self, name: &WorkloadName, slot: u32) -> bool {
@@ -152,25 +156,25 @@ impl View<'_> {
         slot < slots && self.zones.assignment(self.catalogue, name, slot) == Assignment::Here
     }
 
-    /// How many others place a slot before this node. Those nearby are the first.
+    /// Returns the number of placers that rank before this node for a slot. Nodes in `nearby` rank first.
     fn rank(&self, name: &WorkloadName, slot: u32, nearby: &BTreeSet<NodeId>) -> usize {
         if nearby.contains(&self.me) {
             return rank::rank_of(self.me, name.as_str(), slot, nearby.iter().copied());
         }
-        nearby.len().min(PLACERS_TOLD) + rank::rank_of(self.me, name.as_str(), slot, self.members.alive())
+        nearby.len().min(NOTIFIED_PLACERS) + rank::rank_of(self.me, name.as_str(), slot, self.members.alive())
     }
 
-    /// The nodes that are where a workload shall be near, if it shall: they place it first, since only an end
-    /// of a link measures its round trip.
+    /// Returns the nodes at the workload's first `near` target, if it has one. They place its slots first,
+    /// because only the endpoints of a link can measure its round-trip time.
     fn placers_nearby(&self, name: &WorkloadName) -> BTreeSet<NodeId> {
         let spec = self.catalogue.workloads().get(name).map(|desired| &desired.spec);
         let Some(spec) = spec.filter(|spec| !spec.policy().near.is_empty()) else { return BTreeSet::new() };
-        let mut nearby = self.targets(spec).into_iter().next().unwrap_or_default();
+        let mut nearby = self.near_targets(spec).into_iter().next().unwrap_or_default();
         nearby.retain(|node| *node == self.me || self.members.is_alive(*node));
         nearby
     }
 
-    /// The first nodes that place a slot when it is vacant, in their order.
+    /// Returns the first `count` placers of a slot, in order of rank.
     pub fn first_placers(&self, name: &WorkloadName, slot: u32, count: usize) -> Vec<NodeId> {
         self.first_placers_among(name, slot, count, &self.placers_nearby(name))
     }
@@ -183,7 +187,7 @@ impl View<'_> {
         nearby: &BTreeSet<NodeId>,
     ) -> Vec<NodeId> {
         let nearby = nearby.iter().copied();
-        let mut placers = rank::placers(name.as_str(), slot, nearby, count.min(PLACERS_TOLD));
+        let mut placers = rank::placers(name.as_str(), slot, nearby, count.min(NOTIFIED_PLACERS));
         for node in rank::placers(name.as_str(), slot, self.members.alive(), count) {
             if placers.len() < count && !placers.contains(&node) {
                 placers.push(node);
@@ -192,15 +196,15 @@ impl View<'_> {
         placers
     }
 
-    /// The nodes that would place the slots of a claim first if its holder were gone.
+    /// Returns the nodes that would place the slots of a claim first if its holder failed.
     pub fn next_placers(&self, name: &WorkloadName, claim: &Claim) -> Vec<NodeId> {
-        let size = self.catalogue.workloads().get(name).map_or(1, Desired::lot);
-        let lots = claim.ranges.iter().flat_map(|range| range.slots.lots(size)).take(LOTS_TOLD_MAX);
+        let size = self.catalogue.workloads().get(name).map_or(1, Desired::batch_size);
+        let batches = claim.ranges.iter().flat_map(|range| range.slots.lots(size)).take(NOTIFIED_BATCHES_MAX);
         let nearby = self.placers_nearby(name);
-        let first = |lot: SlotRange| {
-            self.first_placers_among(name, lot.start - lot.start % size, PLACERS_TOLD, &nearby)
+        let first = |batch: SlotRange| {
+            self.first_placers_among(name, batch.start - batch.start % size, NOTIFIED_PLACERS, &nearby)
         };
-        let mut nodes: Vec<NodeId> = lots.flat_map(first).filter(|node| *node != self.me).collect();
+        let mut nodes: Vec<NodeId> = batches.flat_map(first).filter(|node| *node != self.me).collect();
         nodes.sort_unstable();
         nodes.dedup();
         nodes

@@ -1,30 +1,31 @@
-//! Slots that have no live holder: found by their lot, by the time at which this node acts on them, and by the
-//! offer that is under way for them. A large workload has thousands at once.
+//! Tracks slots that have no live holder. Vacancies are indexed by batch, by due time and by pending offer,
+//! because a large workload can have thousands at a time.
 
 use orbweave_model::{Mono, NodeId, SlotRange, WorkloadName};
 use orbweave_scheduler::candidate::Candidate;
 use orbweave_scheduler::verdict::Verdict;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A lot of a workload, by its first slot.
-pub(crate) type Lot = (WorkloadName, u32);
+/// Identifies a batch of slots by its workload and its first slot.
+pub(crate) type SlotBatch = (WorkloadName, u32);
 
-/// The first vacant slots of a lot that lie together.
+/// The first contiguous range of vacant slots in a batch, and the state of its placement.
 #[derive(Debug)]
 pub(crate) struct Vacancy {
     pub(super) slots: SlotRange,
-    /// When this node acts on it.
+    /// Time of this node's next placement attempt.
     pub(super) next_at: Mono,
-    /// The number of the offer under way, and to whom it was made.
+    /// ID and recipient of the pending offer.
     pub(super) offer: Option<(u64, NodeId)>,
-    /// Whether that offer was accepted: a claim is to follow.
+    /// Whether the pending offer was accepted, so that a claim is expected.
     pub(super) is_accepted: bool,
-    /// Candidates that are passed over, why and until when.
+    /// Candidates to skip, each with the reason and the time until which it is skipped.
     pub(super) refused: BTreeMap<NodeId, (Verdict, Mono)>,
-    /// The last candidate whose view, or this node's, was stale. The second time it is passed over.
-    pub(super) stale: Option<NodeId>,
-    /// How often this node looked for a candidate.
-    pub(super) rounds: u32,
+    /// The last candidate that refused because of a stale view on either side. It is skipped if that happens
+    /// again.
+    pub(super) last_stale_candidate: Option<NodeId>,
+    /// Number of times that this node has searched for a candidate.
+    pub(super) attempts: u32,
 }
 
 impl Vacancy {
@@ -35,28 +36,28 @@ impl Vacancy {
             offer: None,
             is_accepted: false,
             refused: BTreeMap::new(),
-            stale: None,
-            rounds: 0,
+            last_stale_candidate: None,
+            attempts: 0,
         }
     }
 
-    /// When this node acts on it.
+    /// Returns the time of this node's next placement attempt.
     pub fn next_at(&self) -> Mono {
         self.next_at
     }
 
-    /// The node to which it is offered.
+    /// Returns the recipient of the pending offer.
     pub fn offered_to(&self) -> Option<NodeId> {
         self.offer.map(|(_, to)| to)
     }
 
-    /// Whether it was offered to a node of late.
+    /// Returns whether the slots were recently offered to `node`.
     pub(super) fn was_offered_to(&self, node: NodeId) -> bool {
         self.refused.contains_key(&node) || self.offered_to() == Some(node)
     }
 
-    /// Notes at each candidate why it refused of late.
-    pub fn note_refusals(&self, candidates: &mut [Candidate<'_>]) {
+    /// Marks each candidate that refused recently with the reason for its refusal.
+    pub fn apply_refusals(&self, candidates: &mut [Candidate<'_>]) {
         for candidate in candidates {
             let refused = self.refused.get(&candidate.node).map(|(verdict, _)| verdict.clone());
             candidate.hindrance = refused.or(candidate.hindrance.take());
@@ -64,46 +65,46 @@ impl Vacancy {
     }
 }
 
-/// All vacancies.
+/// All vacancies, indexed by batch, due time and offer ID.
 #[derive(Debug, Default)]
 pub(super) struct Vacancies {
-    by_lot: BTreeMap<Lot, Vacancy>,
-    due: BTreeSet<(Mono, Lot)>,
-    offers: BTreeMap<u64, Lot>,
+    by_batch: BTreeMap<SlotBatch, Vacancy>,
+    by_due_time: BTreeSet<(Mono, SlotBatch)>,
+    by_offer_id: BTreeMap<u64, SlotBatch>,
 }
 
 impl Vacancies {
-    pub fn get(&self, lot: &Lot) -> Option<&Vacancy> {
-        self.by_lot.get(lot)
+    pub fn get(&self, batch: &SlotBatch) -> Option<&Vacancy> {
+        self.by_batch.get(batch)
     }
 
-    pub fn iter(&self) -> impl Iterator<Item = (&Lot, &Vacancy)> {
-        self.by_lot.iter()
+    pub fn iter(&self) -> impl Iterator<Item = (&SlotBatch, &Vacancy)> {
+        self.by_batch.iter()
     }
 
     pub fn len(&self) -> usize {
-        self.by_lot.len()
+        self.by_batch.len()
     }
 
-    /// The lots of a workload that have any.
-    pub fn lots_of(&self, name: &WorkloadName) -> impl Iterator<Item = u32> {
-        let all = self.by_lot.range((name.clone(), 0)..=(name.clone(), u32::MAX));
-        all.map(|((_, lot), _)| *lot)
+    /// Returns the first slot of each of a workload's batches that has a vacancy.
+    pub fn vacant_batches(&self, name: &WorkloadName) -> impl Iterator<Item = u32> {
+        let all = self.by_batch.range((name.clone(), 0)..=(name.clone(), u32::MAX));
+        all.map(|((_, batch), _)| *batch)
     }
 
-    pub fn open(&mut self, lot: Lot, vacancy: Vacancy) {
-        self.close(&lot);
-        self.due.insert((vacancy.next_at, lot.clone()));
-        self.offers.extend(vacancy.offer.map(|(id, _)| (id, lot.clone())));
-        self.by_lot.insert(lot, vacancy);
+    pub fn open(&mut self, batch: SlotBatch, vacancy: Vacancy) {
+        self.close(&batch);
+        self.by_due_time.insert((vacancy.next_at, batch.clone()));
+        self.by_offer_id.extend(vacancy.offer.map(|(id, _)| (id, batch.clone())));
+        self.by_batch.insert(batch, vacancy);
     }
 
-    pub fn close(&mut self, lot: &Lot) {
-        if let Some((lot, vacancy)) = self.by_lot.remove_entry(lot) {
+    pub fn close(&mut self, batch: &SlotBatch) {
+        if let Some((batch, vacancy)) = self.by_batch.remove_entry(batch) {
             if let Some((id, _)) = vacancy.offer {
-                self.offers.remove(&id);
+                self.by_offer_id.remove(&id);
             }
-            self.due.remove(&(vacancy.next_at, lot));
+            self.by_due_time.remove(&(vacancy.next_at, batch));
         }
     }
 
@@ -111,43 +112,43 @@ impl Vacancies {
         *self = Self::default();
     }
 
-    /// Changes one. `None` if it is not there.
-    pub fn change<R>(&mut self, lot: &Lot, change: impl FnOnce(&mut Vacancy) -> R) -> Option<R> {
-        let vacancy = self.by_lot.get_mut(lot)?;
+    /// Modifies a vacancy and updates the indexes. Returns `None` if the batch has no vacancy.
+    pub fn update<R>(&mut self, batch: &SlotBatch, change: impl FnOnce(&mut Vacancy) -> R) -> Option<R> {
+        let vacancy = self.by_batch.get_mut(batch)?;
         let (at, offer) = (vacancy.next_at, vacancy.offer);
         let result = change(vacancy);
         if vacancy.next_at != at {
-            self.due.remove(&(at, lot.clone()));
-            self.due.insert((vacancy.next_at, lot.clone()));
+            self.by_due_time.remove(&(at, batch.clone()));
+            self.by_due_time.insert((vacancy.next_at, batch.clone()));
         }
         if vacancy.offer != offer {
-            offer.iter().for_each(|(id, _)| drop(self.offers.remove(id)));
-            self.offers.extend(vacancy.offer.map(|(id, _)| (id, lot.clone())));
+            offer.iter().for_each(|(id, _)| drop(self.by_offer_id.remove(id)));
+            self.by_offer_id.extend(vacancy.offer.map(|(id, _)| (id, batch.clone())));
         }
         Some(result)
     }
 
-    /// When the next one is due.
+    /// Returns the earliest due time of any vacancy.
     pub fn next_due(&self) -> Option<Mono> {
-        self.due.first().map(|(at, _)| *at)
+        self.by_due_time.first().map(|(at, _)| *at)
     }
 
-    /// Those that are due by now, in order of their lots.
-    pub fn due(&self, now: Mono) -> Vec<Lot> {
-        let due = self.due.iter().take_while(|(at, _)| *at <= now);
-        let mut lots: Vec<Lot> = due.map(|(_, lot)| lot.clone()).collect();
-        lots.sort_unstable();
-        lots
+    /// Returns the batches that are due at `now`, in sorted order.
+    pub fn due_batches(&self, now: Mono) -> Vec<SlotBatch> {
+        let due = self.by_due_time.iter().take_while(|(at, _)| *at <= now);
+        let mut batches: Vec<SlotBatch> = due.map(|(_, batch)| batch.clone()).collect();
+        batches.sort_unstable();
+        batches
     }
 
-    /// Those that are offered to a node which has not claimed them yet.
-    pub fn offered(&self) -> impl Iterator<Item = (&Lot, &Vacancy)> {
-        self.offers.values().filter_map(|lot| self.by_lot.get_key_value(lot))
+    /// Returns the vacancies that have a pending offer.
+    pub fn offered(&self) -> impl Iterator<Item = (&SlotBatch, &Vacancy)> {
+        self.by_offer_id.values().filter_map(|batch| self.by_batch.get_key_value(batch))
     }
 
-    /// The lot that an offer to a node was about, if it is still under way.
-    pub fn of_offer(&self, id: u64, to: NodeId) -> Option<&Lot> {
-        let lot = self.offers.get(&id)?;
-        self.by_lot.get(lot).filter(|vacancy| vacancy.offer == Some((id, to))).map(|_| lot)
+    /// Returns the batch that offer `id` to node `to` refers to, if the offer is still pending.
+    pub fn batch_for_offer(&self, id: u64, to: NodeId) -> Option<&SlotBatch> {
+        let batch = self.by_offer_id.get(&id)?;
+        self.by_batch.get(batch).filter(|vacancy| vacancy.offer == Some((id, to))).map(|_| batch)
     }
 }

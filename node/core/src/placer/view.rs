@@ -1,4 +1,4 @@
-//! What the placer reads of the rest of the node. It changes nothing of it.
+//! The placer's read-only view of the rest of the node.
 
 use crate::catalogue::Catalogue;
 use crate::links::Links;
@@ -11,12 +11,12 @@ use orbweave_scheduler::rivals::{Holding, Phase};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The rest of the node at this moment.
+/// A read-only snapshot of the node state that the placer needs.
 #[derive(Clone, Copy)]
 pub(crate) struct View<'a> {
     pub me: NodeId,
     pub now: Mono,
-    /// What this node publishes of itself.
+    /// The contents of this node's own node record.
     pub info: &'a NodeInfo,
     pub is_leaving: bool,
     /// All nodes of this zone.
@@ -26,69 +26,80 @@ pub(crate) struct View<'a> {
     pub zones: &'a Zones,
     pub members: &'a dyn Members,
     pub holders: &'a dyn Holders,
-    pub own: &'a dyn Own,
+    pub local: &'a dyn LocalSlots,
 }
 
-/// The members of this zone.
+/// Queries about the members of this zone.
 pub(crate) trait Members {
-    /// The members that are alive, this node too.
+    /// Returns the live members, including this node.
     fn alive(&self) -> Box<dyn Iterator<Item = NodeId> + '_>;
     fn is_alive(&self, node: NodeId) -> bool;
-    /// Whether a member is alive although its link, if there is one, does not work.
-    fn is_heard_indirectly(&self, node: NodeId) -> bool;
-    /// Whether this node doubts that it sees others as they are.
+    /// Returns whether a member is known to be alive even though this node has no working link to it.
+    fn is_seen_indirectly(&self, node: NodeId) -> bool;
+    /// Returns whether this node is in self-doubt: it has lost contact with most of its zone and distrusts
+    /// its own view.
     fn in_self_doubt(&self) -> bool;
-    /// The load of a member, as it was heard last.
+    /// Returns the load that a member last reported.
     fn load_of(&self, node: NodeId) -> Option<Load>;
-    /// Where a node is on the map of round trips.
-    fn place_of(&self, node: NodeId) -> Option<Coordinate>;
-    /// A node's name for people.
+    /// Returns a node's network coordinate, which is used to estimate round-trip times.
+    fn coordinate_of(&self, node: NodeId) -> Option<Coordinate>;
+    /// Returns a node's display name.
     fn name(&self, node: NodeId) -> String;
 }
 
-/// Holders of slots, by claims that count.
+/// Queries about the holders of slots, based on the claims that are in effect.
 pub(crate) trait Holders {
-    /// Whether what a node claims counts.
-    fn counts(&self, node: NodeId) -> bool;
-    /// The claims on a slot that count.
+    /// Returns whether the claims of `node` are in effect.
+    fn claims_are_effective(&self, node: NodeId) -> bool;
+    /// Returns the claims on a slot that are in effect.
     fn holdings(&self, name: &WorkloadName, slot: u32) -> Vec<Holding>;
-    /// The slots of a workload that have a holder and are not drained, with the holder.
-    fn held<'a>(&'a self, name: &'a WorkloadName) -> Box<dyn Iterator<Item = (NodeId, SlotRange)> + 'a>;
-    /// Splits slots of a holder into those that should be elsewhere (`true`) and the others.
-    fn yielding(&self, name: &WorkloadName, holder: NodeId, slots: SlotRange) -> Vec<(SlotRange, bool)>;
-    /// The nodes that have the component of a workload ready.
+    /// Returns the slot ranges of a workload that are held and not draining, each with its holder.
+    fn held_ranges<'a>(
+        &'a self,
+        name: &'a WorkloadName,
+    ) -> Box<dyn Iterator<Item = (NodeId, SlotRange)> + 'a>;
+    /// Splits a holder's slots into ranges that should move to another node (`true`) and ranges that stay
+    /// (`false`).
+    fn split_by_yielding(
+        &self,
+        name: &WorkloadName,
+        holder: NodeId,
+        slots: SlotRange,
+    ) -> Vec<(SlotRange, bool)>;
+    /// Returns the nodes that have compiled a workload's component in advance.
     fn standbys(&self, name: &WorkloadName) -> Vec<NodeId>;
-    /// Whether a workload is placed by those that see more of the zone than this node.
+    /// Returns whether this node must leave the placement of a workload to nodes that can reach more of the
+    /// zone.
     fn is_cut_off_from(&self, name: &WorkloadName) -> bool;
 }
 
-/// What this node itself holds.
-pub(crate) trait Own {
-    /// What is free here, and how much is held.
+/// Queries about the slots that this node holds.
+pub(crate) trait LocalSlots {
+    /// Returns this node's free resources and number of slots.
     fn load(&self) -> Load;
-    /// How many slots of a workload are held here, those whose claim is not durable yet included.
+    /// Returns the number of a workload's slots on this node, including those whose claim is not durable yet.
     fn held_here(&self, name: &WorkloadName) -> u32;
-    /// Those of them that drain.
-    fn ending_here(&self, name: &WorkloadName) -> u32;
-    /// Whether this node takes none of a workload for a while, after failures.
+    /// Returns the number of a workload's slots that are draining on this node.
+    fn draining_here(&self, name: &WorkloadName) -> u32;
+    /// Returns whether this node temporarily refuses a workload's slots after failures.
     fn is_backing_off(&self, name: &WorkloadName) -> bool;
-    /// All slots that are held here.
-    fn slots(&self) -> Box<dyn Iterator<Item = OwnSlot<'_>> + '_>;
-    /// Whether the release that a slot would run is refused here.
-    fn is_refused(&self, name: &WorkloadName, slot: u32) -> bool;
-    /// Whether a workload is amid a rollout.
+    /// Returns all slots that this node holds.
+    fn slots(&self) -> Box<dyn Iterator<Item = LocalSlot<'_>> + '_>;
+    /// Returns whether this node rejects the release that a slot would run.
+    fn is_release_refused(&self, name: &WorkloadName, slot: u32) -> bool;
+    /// Returns whether a rollout of the workload is in progress.
     fn is_rolling_out(&self, name: &WorkloadName) -> bool;
 }
 
 /// A slot that this node holds.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct OwnSlot<'a> {
+pub(crate) struct LocalSlot<'a> {
     pub key: &'a (WorkloadName, u32),
     pub epoch: u64,
     pub score: i64,
     pub phase: Phase,
-    /// Since when it is in this phase.
+    /// Time at which the slot entered its current phase.
     pub since: Mono,
-    /// Whether its claim is not durable yet.
+    /// Whether the claim on the slot is not durable yet.
     pub is_staged: bool,
 }

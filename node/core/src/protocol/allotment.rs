@@ -1,53 +1,56 @@
-//! Which slots of one workload a zone holds, as its leader says it to all others: a claim
-//! of the zone as a whole. Where two zones hold one slot, one keeps it by the rule that
-//! decides between two nodes.
+//! Zone assignments. A zone's leader publishes which slots of a workload the zone holds, as a claim on behalf
+//! of the whole zone. If two zones hold the same slot, the conflict is resolved by the same rule as between
+//! two nodes.
 
 use crate::claim::{Claim, ClaimRange};
 use minicbor::{Decode, Encode};
 use orbweave_model::wire::{self, WireError};
 use orbweave_model::{SlotRange, Slots, limit};
 
-/// The body of an allotment record.
+/// The body of a zone assignment record: the slots of one workload that a zone holds.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Encode, Decode)]
 #[cbor(map)]
 pub struct Allotment {
-    /// The zone.
+    /// Name of the zone.
     #[n(0)]
     pub zone: String,
-    /// Its slots.
+    /// The slots that the zone holds.
     #[n(1)]
     pub claim: Claim,
-    /// Those of them that it gives back: they go on there until another zone runs them.
+    /// The held slots that the zone is giving up. They keep running there until another zone runs them.
     #[n(2)]
     pub yields: Slots,
 }
 
 impl Allotment {
-    /// The bytes of a record's body.
+    /// Encodes the assignment as a record body.
     pub fn encode(&self) -> Vec<u8> {
         wire::encode(self)
     }
 
-    /// Reads a record's body and checks its bounds.
+    /// Decodes a record body and validates its limits.
     pub fn decode(body: &[u8]) -> Result<Self, WireError> {
-        let allotment: Self = wire::decode_open("an allotment", body, limit::RECORD_BYTES_MAX)?;
-        if allotment.zone.is_empty() || allotment.zone.len() > limit::NAME_BYTES_MAX {
-            let why = "a zone without a name, or with one that is too long".to_owned();
-            return Err(WireError::Malformed { what: "an allotment", why });
+        let assignment: Self = wire::decode_open("a zone assignment", body, limit::RECORD_BYTES_MAX)?;
+        if assignment.zone.is_empty() || assignment.zone.len() > limit::NAME_BYTES_MAX {
+            let why = "the zone name is empty or too long".to_owned();
+            return Err(WireError::Malformed { what: "a zone assignment", why });
         }
-        // The same bounds as a node's claim.
-        Claim::decode(&allotment.claim.encode())?;
-        Ok(allotment)
+        // Apply the same limits as to a node's claim.
+        Claim::decode(&assignment.claim.encode())?;
+        Ok(assignment)
     }
 
-    /// Whether it holds a slot, and does not give it back.
+    /// Returns whether the zone holds `slot` and is not giving it up.
     pub fn keeps(&self, slot: u32) -> bool {
         self.claim.at(slot).is_some() && !self.yields.contains(slot)
     }
 
-    /// Its slots, in parts that are held alike, and whether it gives them back.
-    pub(crate) fn parts(&self) -> impl Iterator<Item = (SlotRange, &ClaimRange, bool)> {
+    /// Returns the zone's slots as ranges of uniform state, each with its claim range and whether the zone is
+    /// giving it up.
+    pub(crate) fn split_ranges(&self) -> impl Iterator<Item = (SlotRange, &ClaimRange, bool)> {
         let ranges = self.claim.ranges.iter();
-        ranges.flat_map(|range| self.yields.split(range.slots).map(move |(part, back)| (part, range, back)))
+        ranges.flat_map(|range| {
+            self.yields.split(range.slots).map(move |(part, is_yielding)| (part, range, is_yielding))
+        })
     }
 }

@@ -1,12 +1,11 @@
-//! The bodies of records as this version reads them. Each is read once, however many
-//! nodes of one process hold the record; and what was verified of it is kept beside,
-//! where it depends on its bytes alone.
+//! Decoded record bodies. Each body is decoded once, even if several nodes in one process hold the record.
+//! Verification results that depend only on the record's bytes are cached with it.
 
 use crate::claim::Claim;
 use crate::messaging::Topics;
 use crate::node_info::{Life, NodeInfo};
 use crate::protocol::register::StoreVoters;
-use crate::protocol::support::has_support;
+use crate::protocol::support::has_roster_support;
 use crate::workload::{SpecError, WorkloadOptions, WorkloadSpec};
 use orbweave_model::Hash;
 use orbweave_model::uses::Uses;
@@ -16,40 +15,40 @@ use orbweave_trust::{Certificate, Release};
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 
-/// What a node record says.
+/// The decoded body of a node record.
 #[derive(Debug)]
 pub(crate) struct NodeBody {
     pub info: Arc<NodeInfo>,
-    pub life: Option<Life>,
-    /// Whether its author takes part in elections of voters.
-    pub has_rosters: bool,
-    /// Its addresses that are well-formed.
+    pub incarnation: Option<Life>,
+    /// Whether the author takes part in voter elections.
+    pub supports_rosters: bool,
+    /// The node's well-formed addresses.
     pub addresses: Arc<[SocketAddr]>,
     certificate: OnceLock<Arc<Certificate>>,
 }
 
 impl NodeBody {
-    pub fn of(record: &Record) -> Result<Arc<Self>, WireError> {
+    pub fn from_record(record: &Record) -> Result<Arc<Self>, WireError> {
         record.read(|body| {
             let info = NodeInfo::decode(body)?;
             let addresses = info.socket_addresses().into();
             Ok(Self {
                 info: Arc::new(info),
-                life: Life::decode(body)?,
-                has_rosters: has_support(body),
+                incarnation: Life::decode(body)?,
+                supports_rosters: has_roster_support(body),
                 addresses,
                 certificate: OnceLock::new(),
             })
         })
     }
 
-    /// One copy of the certificate in it, for whoever verified it.
-    pub fn share(&self, certificate: Certificate) -> Arc<Certificate> {
+    /// Caches the record's verified certificate, and returns the shared copy.
+    pub fn intern_certificate(&self, certificate: Certificate) -> Arc<Certificate> {
         self.certificate.get_or_init(|| Arc::new(certificate)).clone()
     }
 }
 
-/// What a workload's record says.
+/// The decoded body of a workload record.
 #[derive(Debug)]
 pub(crate) struct WorkloadBody {
     pub spec: Arc<WorkloadSpec>,
@@ -63,13 +62,14 @@ pub(crate) struct WorkloadBody {
 }
 
 impl WorkloadBody {
-    pub fn of(record: &Record) -> Result<Arc<Self>, SpecError> {
+    pub fn from_record(record: &Record) -> Result<Arc<Self>, SpecError> {
         record.read(|body| {
             let spec = Arc::new(WorkloadSpec::decode(body)?);
-            // Nodes of the first release keep a record whatever its options say, and stores are to hold the same: what
-            // cannot be read of them is not refused, and gives no right.
+            // Nodes of the first release accept a record regardless of its options, and all nodes must store
+            // the same records. Invalid options are therefore ignored rather than rejected, and grant no
+            // permissions.
             let WorkloadOptions { topics, uses, stores, drops_stores, across_zones } =
-                WorkloadOptions::readable(body);
+                WorkloadOptions::decode_lenient(body);
             Ok(Self {
                 run_key: spec.run_key(),
                 spec,
@@ -83,13 +83,13 @@ impl WorkloadBody {
         })
     }
 
-    /// One copy of the release in it, for whoever verified it.
-    pub fn share(&self, release: Release) -> Release {
+    /// Caches the record's verified release, and returns the shared copy.
+    pub fn intern_release(&self, release: Release) -> Release {
         self.release.get_or_init(|| release).clone()
     }
 }
 
-/// What a claim says.
+/// Returns the decoded body of a claim record.
 pub(crate) fn claim(record: &Record) -> Result<Arc<Claim>, WireError> {
     record.read(Claim::decode)
 }

@@ -1,90 +1,90 @@
-//! Which slots of one workload a node holds: one record a (workload, holder), in
-//! ranges, so that two million replicas on six thousand hosts are six thousand records.
+//! Claims: the slots of a workload that a node holds. There is one record per workload and holder, and it
+//! lists slots as ranges, so two million replicas on six thousand hosts need only six thousand records.
 
 use minicbor::{Decode, Encode};
 use orbweave_model::wire::{self, WireError};
 use orbweave_model::{SlotRange, limit};
 use orbweave_scheduler::rivals::Phase;
 
-/// The highest epoch that is understood. An honest one counts replacements, so a
-/// claim above it is a lie meant to win every view. One just below it wins too, until its author is
-/// revoked.
+/// Maximum valid epoch. An honest epoch counts replacements, so a higher one is forged to win every conflict.
+/// A claim just below the limit also wins, until its author is revoked.
 pub const EPOCH_MAX: u64 = 1 << 40;
 
-/// Slots held alike.
+/// A range of claimed slots that are all in the same state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
 pub struct ClaimRange {
-    /// The slots.
+    /// The claimed slots.
     #[n(0)]
     pub slots: SlotRange,
-    /// Orders claims on a slot.
+    /// The epoch, which orders claims on the same slot.
     #[n(1)]
     pub epoch: u64,
-    /// How far the holder is.
+    /// Lifecycle phase of the replicas.
     #[n(2)]
     pub phase: Phase,
-    /// The place's score when it was claimed.
+    /// The holder's placement score at the time of the claim.
     #[n(3)]
     pub score: i64,
-    /// The generation of the specification that answers; none before one does.
+    /// Generation of the specification that is serving, or `None` if none is serving yet.
     #[n(4)]
     pub generation: Option<u64>,
-    /// The mark of the revision that has run here for as long as its rollout asks.
+    /// Fingerprint of the revision that has run on the holder for its rollout's settle time.
     #[n(5)]
     pub settled: Option<u64>,
-    /// The mark of the revision whose rollout failed, as far as the holder knows.
+    /// Fingerprint of the revision whose rollout failed, if the holder knows of one.
     #[n(6)]
     pub failed: Option<u64>,
 }
 
-/// The body of a claim record. No range means that the holder gave all up.
+/// The body of a claim record. A claim without ranges means that the holder has released all its slots.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Encode, Decode)]
 #[cbor(map)]
 pub struct Claim {
-    /// In order of their slots, apart from one another.
+    /// The claimed ranges, sorted by slot and non-overlapping.
     #[n(0)]
     pub ranges: Vec<ClaimRange>,
 }
 
 impl ClaimRange {
-    /// One slot.
+    /// Creates a range that contains a single slot.
     pub fn one(slot: u32, epoch: u64, phase: Phase, score: i64, generation: Option<u64>) -> Self {
         let slots = SlotRange { start: slot, end: slot + 1 };
         Self { slots, epoch, phase, score, generation, settled: None, failed: None }
     }
 
-    fn of_any_revision(self) -> Self {
+    fn without_revision(self) -> Self {
         Self { generation: None, settled: None, ..self }
     }
 
-    /// Without how far each slot is.
-    fn merely_held(self) -> Self {
+    /// Drops the revision and the startup progress, keeping only whether the slots are draining.
+    fn without_progress(self) -> Self {
         let phase = if self.phase == Phase::Draining { Phase::Draining } else { Phase::Preparing };
-        Self { phase, ..self.of_any_revision() }
+        Self { phase, ..self.without_revision() }
     }
 
-    fn of_any_score(self) -> Self {
+    fn without_score(self) -> Self {
         Self { score: 0, ..self }
     }
 }
 
 impl Claim {
-    /// Joins ranges that touch and are held alike. They come in order. Where that leaves too
-    /// many, it says less of each: which revision runs is left out first, then whether it
-    /// runs, then its score. Other zones then learn late how far an update is.
+    /// Builds a claim from sorted ranges, merging adjacent ones that are in the same state. If too many
+    /// ranges remain, drops detail: first the revision, then whether the slots are running, then the score.
+    /// Other zones then see the progress of an update late.
     pub fn of(ranges: impl Iterator<Item = ClaimRange>) -> Self {
-        let mut claim = Self::joined(ranges);
-        for coarser in [ClaimRange::of_any_revision, ClaimRange::merely_held, ClaimRange::of_any_score] {
+        let mut claim = Self::merge_adjacent(ranges);
+        for coarser in [ClaimRange::without_revision, ClaimRange::without_progress, ClaimRange::without_score]
+        {
             if claim.ranges.len() > limit::SLOT_RANGES_MAX {
-                claim = Self::joined(claim.ranges.into_iter().map(coarser));
+                claim = Self::merge_adjacent(claim.ranges.into_iter().map(coarser));
             }
         }
         claim.ranges.truncate(limit::SLOT_RANGES_MAX);
         claim
     }
 
-    fn joined(ranges: impl Iterator<Item = ClaimRange>) -> Self {
+    fn merge_adjacent(ranges: impl Iterator<Item = ClaimRange>) -> Self {
         let mut joined: Vec<ClaimRange> = Vec::new();
         for range in ranges {
             match joined.last_mut() {
@@ -100,18 +100,18 @@ impl Claim {
         Self { ranges: joined }
     }
 
-    /// The same slots and epochs, without how far each is.
+    /// Returns a claim with the same slots and epochs, but without their progress.
     pub fn which_slots(&self) -> Self {
-        Self::joined(self.ranges.iter().copied().map(ClaimRange::merely_held))
+        Self::merge_adjacent(self.ranges.iter().copied().map(ClaimRange::without_progress))
     }
 
-    /// The range that a slot lies in.
+    /// Returns the range that contains `slot`.
     pub fn at(&self, slot: u32) -> Option<&ClaimRange> {
         let i = self.ranges.partition_point(|r| r.slots.end <= slot);
         self.ranges.get(i).filter(|r| r.slots.start <= slot)
     }
 
-    /// Whether it holds all of these slots.
+    /// Returns whether the claim includes all of `slots`.
     pub fn covers(&self, slots: SlotRange) -> bool {
         let mut start = slots.start;
         while start < slots.end {
@@ -121,8 +121,7 @@ impl Claim {
         true
     }
 
-    /// Whether it holds a slot that another claim holds too. Takes as long as both have
-    /// ranges, which are in order.
+    /// Returns whether the two claims have a slot in common. Runs in time linear in the number of ranges.
     pub fn overlaps(&self, other: &Self) -> bool {
         let (mut a, mut b) = (self.ranges.iter().peekable(), other.ranges.iter().peekable());
         while let (Some(one), Some(two)) = (a.peek(), b.peek()) {
@@ -137,22 +136,22 @@ impl Claim {
         false
     }
 
-    /// How many slots it holds.
+    /// Returns the number of claimed slots.
     pub fn len(&self) -> u32 {
         self.ranges.iter().map(|r| r.slots.end - r.slots.start).sum()
     }
 
-    /// Whether it holds none.
+    /// Returns whether the claim has no slots.
     pub fn is_empty(&self) -> bool {
         self.ranges.is_empty()
     }
 
-    /// The bytes of a record's body.
+    /// Encodes the claim as a record body.
     pub fn encode(&self) -> Vec<u8> {
         wire::encode(self)
     }
 
-    /// Reads a record's body and checks order and bounds.
+    /// Decodes a record body and validates the order and limits of its ranges.
     pub fn decode(body: &[u8]) -> Result<Self, WireError> {
         let claim: Self = wire::decode_open("a claim", body, limit::RECORD_BYTES_MAX)?;
         let malformed = |why: &str| WireError::Malformed { what: "a claim", why: why.to_owned() };
@@ -166,7 +165,7 @@ impl Claim {
                 return Err(malformed("ranges out of order or out of bounds"));
             }
             if range.epoch > EPOCH_MAX {
-                return Err(malformed("an epoch that no honest claim reaches"));
+                return Err(malformed("the epoch exceeds the maximum"));
             }
             end = next;
         }
@@ -179,30 +178,31 @@ mod tests {
     use super::*;
 
     #[test]
-    fn thousands_that_are_held_differently_are_claimed_all_the_same() {
+    fn a_claim_with_too_many_ranges_drops_detail_but_keeps_all_slots() {
         let phase = |slot: u32| if slot.is_multiple_of(2) { Phase::Running } else { Phase::Preparing };
         let generation = |slot: u32| Some(u64::from(slot % 2));
         let (runs, starts) = (|_| Phase::Running, |_| Phase::Preparing);
-        type Held<'a> = (&'a dyn Fn(u32) -> Phase, &'a dyn Fn(u32) -> Option<u64>, &'a dyn Fn(u32) -> i64);
-        let claim = |(phase, generation, score): Held<'_>| {
+        type SlotStateFns<'a> =
+            (&'a dyn Fn(u32) -> Phase, &'a dyn Fn(u32) -> Option<u64>, &'a dyn Fn(u32) -> i64);
+        let claim = |(phase, generation, score): SlotStateFns<'_>| {
             let one = |slot| ClaimRange::one(slot, 1, phase(slot), score(slot), generation(slot));
             Claim::of((0..3_000).map(one))
         };
-        let cases: [(Held<'_>, Held<'_>); 3] = [
+        let cases: [(SlotStateFns<'_>, SlotStateFns<'_>); 3] = [
             ((&runs, &generation, &|_| 7), (&runs, &|_| None, &|_| 7)),
             ((&phase, &generation, &|_| 7), (&starts, &|_| None, &|_| 7)),
             ((&phase, &generation, &i64::from), (&starts, &|_| None, &|_| 0)),
         ];
-        for (held, said) in cases {
+        for (held, expected) in cases {
             let claim_of = claim(held);
-            assert_eq!(claim_of, claim(said));
+            assert_eq!(claim_of, claim(expected));
             assert_eq!((claim_of.len(), claim_of.ranges.len()), (3_000, 1));
             assert!(Claim::decode(&claim_of.encode()).is_ok());
         }
     }
 
     #[test]
-    fn a_claim_covers_what_its_ranges_hold_together() {
+    fn a_claim_covers_the_union_of_its_ranges() {
         let range = |start, end, epoch| ClaimRange {
             slots: SlotRange { start, end },
             ..ClaimRange::one(0, epoch, Phase::Running, 0, None)

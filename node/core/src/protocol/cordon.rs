@@ -1,68 +1,68 @@
-//! Nodes that people took out of service: they take nothing new, and where they are
-//! drained, what they hold goes to others.
+//! Cordoning and draining. A node that an operator has taken out of service accepts no new work. If it is
+//! drained, its work also moves to other nodes.
 
-use crate::common::joined;
+use crate::common::concat_cbor_maps;
 use minicbor::{Decode, Encode};
 use orbweave_model::limit;
 use orbweave_model::wire::{self, WireError};
 
-/// Whether a node is a place for work.
+/// The scheduling status of a node: open, cordoned or drained.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Encode, Decode)]
 #[cbor(index_only)]
 pub enum Service {
-    /// It is.
+    /// The node accepts new work.
     #[n(0)]
     #[default]
     Open,
-    /// It takes nothing new, and keeps what it holds.
+    /// The node accepts no new work, but keeps its current work.
     #[n(1)]
     Cordoned,
-    /// It takes nothing new, and what it holds goes to others: none is given up before
-    /// another one runs.
+    /// The node accepts no new work, and its work moves to other nodes. No replica stops before its
+    /// replacement is running.
     #[n(2)]
     Drained,
 }
 
-/// The body of a cordon record: what an operator says of a node.
+/// The body of a cordon record, with which an operator sets a node's scheduling status.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
 pub struct Cordon {
-    /// Counts up with each change.
+    /// Version of the record, incremented with each change.
     #[n(0)]
     pub generation: u64,
-    /// What holds from then on.
+    /// The node's new scheduling status.
     #[n(1)]
     pub service: Service,
 }
 
-/// The keys of a cordon record beyond [`Cordon`]. Released nodes keep and ignore them.
+/// Fields of a cordon record in addition to [`Cordon`]. Older nodes preserve and ignore them.
 #[derive(Encode, Decode)]
 #[cbor(map)]
-struct Maintenance {
+struct MaintenanceFields {
     #[n(2)]
     keeps_data: Option<bool>,
 }
 
 impl Cordon {
-    /// The body of a record that also keeps the node's copies of data in place.
+    /// Encodes a record body that also keeps the node's copies of data in place.
     #[doc(hidden)]
     pub fn encode_keeping_data(&self) -> Vec<u8> {
-        joined(&self.encode(), &wire::encode(&Maintenance { keeps_data: Some(true) }))
+        concat_cbor_maps(&self.encode(), &wire::encode(&MaintenanceFields { keeps_data: Some(true) }))
     }
 
-    /// Whether a record's body is from [`Cordon::encode_keeping_data`].
+    /// Returns whether a record body was encoded by [`Cordon::encode_keeping_data`].
     pub(crate) fn keeps_data(body: &[u8]) -> bool {
-        let read = wire::decode_open::<Maintenance>("a cordon", body, limit::RECORD_BYTES_MAX);
+        let read = wire::decode_open::<MaintenanceFields>("a cordon record", body, limit::RECORD_BYTES_MAX);
         read.is_ok_and(|read| read.keeps_data == Some(true))
     }
 
-    /// The bytes of a record's body.
+    /// Encodes the cordon as a record body.
     pub fn encode(&self) -> Vec<u8> {
         wire::encode(self)
     }
 
-    /// Reads a record's body.
+    /// Decodes a record body.
     pub fn decode(body: &[u8]) -> Result<Self, WireError> {
-        wire::decode_open("a cordon", body, limit::RECORD_BYTES_MAX)
+        wire::decode_open("a cordon record", body, limit::RECORD_BYTES_MAX)
     }
 }

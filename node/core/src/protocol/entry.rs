@@ -1,5 +1,5 @@
-//! What a node writes down for itself beside its records: of jobs that it looks after, of data that
-//! it keeps, and of messages that wait.
+//! Local state that a node persists in addition to its records: the jobs that it coordinates, the data that
+//! it stores, and queued messages.
 
 use crate::job;
 use crate::messaging::custody::CustodyEntry;
@@ -8,30 +8,30 @@ use crate::protocol::vault;
 use minicbor::{Decode, Encode};
 use orbweave_model::WorkloadName;
 
-/// One entry.
+/// An entry in a node's local database.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum Entry {
-    /// Of a job.
+    /// State of a job.
     #[n(0)]
     Job(#[n(0)] job::Kept),
-    /// Of a vault.
+    /// Data of a slot store, which belongs to a replica of exclusive work.
     #[n(1)]
     Vault(#[n(0)] vault::VaultEntry),
-    /// Of a message.
+    /// State of a message in this node's custody.
     #[n(2)]
     Message(#[n(0)] CustodyEntry),
-    /// Of a store that replicas share.
+    /// Data of a store that replicas share.
     #[n(3)]
     Store(#[n(0)] StoreEntry),
 }
 
-/// What a voter writes down of a workload's shared stores.
+/// An entry that a voter persists for a workload's shared stores.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum StoreEntry {
-    /// One register.
+    /// The state of one register.
     #[n(0)]
     Register(#[n(0)] RegisterEntry),
-    /// It promised no ballot above this time, in microseconds.
+    /// An upper limit on the ballots that the voter has promised for the workload, as a time in microseconds.
     #[n(1)]
     Promised(#[n(0)] WorkloadName, #[n(1)] u64),
 }

@@ -1,11 +1,11 @@
-//! What a node tells people and tests: each decision with its reason.
+//! Events that a node reports to users and tests: each decision, with its reason.
 
 use orbweave_model::{InstanceId, NodeId, WorkloadName};
 use std::time::Duration;
 
-/// The kinds of event.
+/// The kind of an [`Event`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-#[allow(missing_docs, reason = "the names are the field's own words")]
+#[allow(missing_docs, reason = "the variant names are self-explanatory")]
 pub enum EventKind {
     LinkUp,
     LinkDown,
@@ -51,7 +51,7 @@ pub enum EventKind {
 }
 
 impl EventKind {
-    /// Every kind.
+    /// All event kinds.
     pub const ALL: [Self; 41] = [
         Self::LinkUp,
         Self::LinkDown,
@@ -97,31 +97,31 @@ impl EventKind {
     ];
 }
 
-/// Something that the node saw, decided or did.
+/// An observation, decision or action that a node reports.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Event {
-    /// What kind of thing.
+    /// The kind of event.
     pub kind: EventKind,
-    /// What happened, in words.
+    /// A human-readable description.
     pub text: String,
-    /// Why, where there is a reason to tell.
+    /// The cause of the event, if known.
     pub cause: Option<String>,
-    /// The workload that it is about.
+    /// The workload that the event concerns.
     pub workload: Option<WorkloadName>,
-    /// The slot.
+    /// The slot that the event concerns.
     pub slot: Option<u32>,
-    /// The epoch of the claim.
+    /// The epoch of the claim that the event concerns.
     pub epoch: Option<u64>,
-    /// The instance.
+    /// The instance that the event concerns.
     pub instance: Option<InstanceId>,
-    /// Another node that it is about.
+    /// The other node that the event concerns.
     pub about: Option<NodeId>,
-    /// How long it took.
+    /// Duration of the reported operation.
     pub took: Option<Duration>,
 }
 
 impl Event {
-    /// An event about nothing in particular yet.
+    /// Creates an event with no optional fields set.
     pub fn new(kind: EventKind, text: impl Into<String>) -> Self {
         Self {
             kind,
@@ -136,43 +136,43 @@ impl Event {
         }
     }
 
-    /// About another node.
+    /// Sets the other node that the event concerns.
     pub fn about(mut self, node: NodeId) -> Self {
         self.about = Some(node);
         self
     }
 
-    /// With a reason.
+    /// Sets the cause of the event.
     pub fn because(mut self, cause: impl Into<String>) -> Self {
         self.cause = Some(cause.into());
         self
     }
 
-    /// About a workload.
+    /// Sets the workload that the event concerns.
     pub fn of(mut self, workload: &WorkloadName) -> Self {
         self.workload = Some(workload.clone());
         self
     }
 
-    /// About one slot of it.
+    /// Sets the slot that the event concerns.
     pub fn slot(mut self, slot: u32) -> Self {
         self.slot = Some(slot);
         self
     }
 
-    /// At an epoch.
+    /// Sets the epoch of the claim that the event concerns.
     pub fn epoch(mut self, epoch: u64) -> Self {
         self.epoch = Some(epoch);
         self
     }
 
-    /// About an instance.
+    /// Sets the instance that the event concerns.
     pub fn instance(mut self, instance: InstanceId) -> Self {
         self.instance = Some(instance);
         self
     }
 
-    /// After this long.
+    /// Sets the duration of the reported operation.
     pub fn took(mut self, took: Duration) -> Self {
         self.took = Some(took);
         self

@@ -1,4 +1,4 @@
-//! Exclusive work, as specifications name it: who lends its slots, and for how long.
+//! The specification of exclusive work: the voters that grant leases on its slots, and the lease duration.
 
 use crate::common::Quorum;
 use minicbor::{Decode, Encode};
@@ -6,67 +6,66 @@ use orbweave_model::{Hash, NodeId, wire};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// Voters of one workload.
+/// Maximum number of voters of one workload.
 pub const VOTERS_MAX: usize = 5;
-/// Replicas of one exclusive workload: each has a lease of its own.
+/// Maximum number of replicas of an exclusive workload. Each replica has its own lease.
 pub const EXCLUSIVE_REPLICAS_MAX: u32 = 128;
-/// The shortest and the longest lease.
+/// Minimum and maximum lease duration.
 pub const LEASE: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(120));
-/// How far clocks may run from true time, in millionths: what is promised of exclusive work
-/// holds as long as none is worse. Crystals are a hundred times better.
+/// Maximum tolerated clock drift, in parts per million. The guarantees of exclusive work hold as long as no
+/// clock drifts more. Crystal oscillators are a hundred times more accurate.
 pub const DRIFT_MAX_PPM: u32 = 10_000;
 
-/// The change numbers that a restart of the voters skips.
+/// Number of change numbers that are skipped when the voter set is restarted.
 const RESTART_GAP: u64 = 1_024;
 
-/// A node as a voter, and the change by which it came to lend.
+/// A voter: the change that created its voter set, and its node ID.
 pub type Voter = (Change, NodeId);
 
-/// What a specification says of exclusive work: a slot runs only while most of the voters lend
-/// it to the node that holds it.
+/// The settings of exclusive work. A slot runs only while a quorum of the voters grants its holder a lease.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
 pub struct Exclusive {
-    /// Who lends.
+    /// The voters that grant leases.
     #[n(0)]
     pub voters: Vec<NodeId>,
-    /// For how long, in milliseconds. It stays the same for as long as the workload's name is known.
+    /// Lease duration in milliseconds. It cannot change as long as the workload's name is known to the mesh.
     #[n(1)]
     pub lease_ms: u64,
-    /// Who lends after them.
+    /// The voter set that succeeds `voters`, if any.
     #[n(2)]
     pub next: Option<Successors>,
 }
 
-/// Voters that follow others.
+/// A voter set that succeeds another one.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
 pub struct Successors {
-    /// By which change.
+    /// The change that creates this voter set.
     #[n(0)]
     pub change: Change,
-    /// The change by which those before came to lend.
+    /// The change that created the previous voter set.
     #[n(1)]
     pub after: Change,
-    /// The voters.
+    /// The members of the new voter set.
     #[n(2)]
     pub voters: Vec<NodeId>,
 }
 
-/// A change of voters: in the upper half how many there were, and in the lower a part of the hash
-/// of who they are. Two that people ask for at once have one number, and are not the same. The
-/// first voters came by none, which is 0.
+/// Identifies a change of voters, and thus a voter set. The upper 32 bits are a sequence number and the lower
+/// 32 bits are part of a hash of the voters, so two concurrent changes share a number but are distinct. The
+/// initial voter set has the value 0.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Encode, Decode)]
 #[cbor(transparent)]
 pub struct Change(#[n(0)] u64);
 
 impl Change {
-    /// How many there were, with this one.
+    /// Returns the sequence number: the number of changes up to and including this one.
     pub fn number(self) -> u64 {
         self.0 >> 32
     }
 
-    fn next(self, voters: &[NodeId]) -> Self {
+    fn successor(self, voters: &[NodeId]) -> Self {
         let hash = Hash::of(&wire::encode(&(self.0, voters)));
         let part = hash.as_bytes().iter().take(4).fold(0, |part, byte| part << 8 | u64::from(*byte));
         Self((self.number() + 1).min(u64::from(u32::MAX)) << 32 | part)
@@ -74,102 +73,108 @@ impl Change {
 }
 
 impl Exclusive {
-    /// The same work, lent for as long, by these voters from the next change on.
+    /// Returns these settings with `voters` as the next voter set. The lease duration is unchanged.
     pub fn followed_by(&self, voters: Vec<NodeId>) -> Self {
-        let next = Successors { change: self.change().next(&voters), after: self.change(), voters };
+        let next = Successors { change: self.change().successor(&voters), after: self.change(), voters };
         Self { voters: self.lenders().to_vec(), lease_ms: self.lease_ms, next: Some(next) }
     }
 
-    /// These voters, starting with the data that they have and without the consent of the previous voters: for
-    /// stores that were deleted, or to recover from one surviving copy.
+    /// Returns these settings with `voters` as a new voter set that starts from its existing data, without
+    /// the consent of the previous voters. Used for stores that were deleted, and to recover from one
+    /// surviving copy.
     #[doc(hidden)]
     pub fn restarted_with(&self, voters: Vec<NodeId>) -> Self {
-        // Above any change that the previous voters may have made unseen.
+        // Skip past any change that the previous voters may have made unnoticed.
         let after = Change((self.change().number() + RESTART_GAP).min(u64::from(u32::MAX - 1)) << 32);
-        let next = Successors { change: after.next(&voters), after, voters: voters.clone() };
+        let next = Successors { change: after.successor(&voters), after, voters: voters.clone() };
         Self { voters, lease_ms: self.lease_ms, next: Some(next) }
     }
 
-    /// Whether it is the result of [`Exclusive::restarted_with`].
+    /// Returns whether these settings were produced by [`Exclusive::restarted_with`].
     #[doc(hidden)]
     pub fn is_restart(&self) -> bool {
         let is_gap = |after: Change| after.number() > 0 && after.0 as u32 == 0;
         self.next.as_ref().is_some_and(|next| is_gap(next.after) && next.voters == self.voters)
     }
 
-    /// Who lends in the end.
+    /// Returns the latest voter set: the successors if there are any, and otherwise `voters`.
     pub fn lenders(&self) -> &[NodeId] {
         self.next.as_ref().map_or(&self.voters, |next| &next.voters)
     }
 
-    /// The change by which these came to lend.
+    /// Returns the change that created the latest voter set.
     pub fn change(&self) -> Change {
         self.next.as_ref().map_or(Change::default(), |next| next.change)
     }
 
-    /// The voters, and those after them, each with the change by which they came to lend.
-    fn terms(&self) -> impl Iterator<Item = (Change, &[NodeId])> {
+    /// Returns the voter set and its successor, if any, each with the change that created it.
+    fn voter_sets(&self) -> impl Iterator<Item = (Change, &[NodeId])> {
         let first = self.next.as_ref().map_or(Change::default(), |next| next.after);
         std::iter::once((first, &*self.voters))
             .chain(self.next.as_ref().map(|next| (next.change, &*next.voters)))
     }
 
-    /// A node as the last voter that it is.
+    /// Returns `node` paired with the latest voter set that contains it.
     pub fn voter(&self, node: NodeId) -> Voter {
-        let last = self.terms().filter(|(_, voters)| voters.contains(&node)).last();
+        let last = self.voter_sets().filter(|(_, voters)| voters.contains(&node)).last();
         (last.map_or(Change::default(), |(change, _)| change), node)
     }
 
-    /// Whether a node is a voter that came to lend by this change.
+    /// Returns whether `node` belongs to the voter set created by `change`.
     pub fn has(&self, (change, node): Voter) -> bool {
-        self.terms().any(|(of, voters)| of == change && voters.contains(&node))
+        self.voter_sets().any(|(set_change, voters)| set_change == change && voters.contains(&node))
     }
 
-    /// Whether a node is one of them.
+    /// Returns whether `node` belongs to the voter set or to its successor.
     pub fn names(&self, node: &NodeId) -> bool {
-        self.terms().any(|(_, voters)| voters.contains(node))
+        self.voter_sets().any(|(_, voters)| voters.contains(node))
     }
 
-    /// All of them.
+    /// Returns all members of the voter set and of its successor.
     pub fn all(&self) -> BTreeSet<NodeId> {
-        self.terms().flat_map(|(_, voters)| voters).copied().collect()
+        self.voter_sets().flat_map(|(_, voters)| voters).copied().collect()
     }
 
-    /// Whether most of the voters did something as such, or most of those after them: who is one
-    /// of both counts for those with whom it did it. Either is as good, since the second ones do
-    /// nothing before most of the first have stopped.
-    pub fn is_most(&self, did: impl Fn(Voter) -> bool) -> bool {
-        self.terms().any(|(change, voters)| Quorum(voters).is_most(|node| did((change, *node))))
+    /// Returns whether `predicate` holds for a quorum of the voter set or for a quorum of its successor. A
+    /// node in both sets counts only for the set in which it acted. Either quorum suffices, because the
+    /// successors do not act until a quorum of the previous set has stopped.
+    pub fn is_most(&self, predicate: impl Fn(Voter) -> bool) -> bool {
+        self.voter_sets()
+            .any(|(change, voters)| Quorum(voters).has_majority(|node| predicate((change, *node))))
     }
 
-    /// For how long they lend: counted by the holder from when it asked.
+    /// Returns the lease duration. The holder measures it from the time of its request.
     pub fn lease(&self) -> Duration {
         Duration::from_millis(self.lease_ms)
     }
 
-    /// What is out of bounds, and the most that is allowed.
-    pub(crate) fn beyond(&self, replicas: u32) -> Option<(&'static str, u64)> {
-        let (least, most) = (LEASE.0.as_millis() as u64, LEASE.1.as_millis() as u64);
+    /// Returns a description and the maximum value of the first limit that is exceeded, if any.
+    pub(crate) fn exceeded_limit(&self, replicas: u32) -> Option<(&'static str, u64)> {
+        let (lease_min_ms, lease_max_ms) = (LEASE.0.as_millis() as u64, LEASE.1.as_millis() as u64);
         let has_count = |(_, voters): (Change, &[NodeId])| (1..=VOTERS_MAX).contains(&voters.len());
         let are_distinct =
             |(_, voters): (Change, &[NodeId])| voters.iter().collect::<BTreeSet<_>>().len() == voters.len();
         let bounds = [
-            (!self.terms().all(has_count), "voters, or none,", VOTERS_MAX as u64),
-            (!self.terms().all(are_distinct), "vote of one voter", 1),
-            (!(least..=most).contains(&self.lease_ms), "milliseconds of a lease, or less than 2,000,", most),
+            (!self.voter_sets().all(has_count), "voters (or no voters)", VOTERS_MAX as u64),
+            (!self.voter_sets().all(are_distinct), "entry for the same voter", 1),
+            (
+                !(lease_min_ms..=lease_max_ms).contains(&self.lease_ms),
+                "ms of lease duration (or less than 2,000 ms)",
+                lease_max_ms,
+            ),
             (
                 replicas > EXCLUSIVE_REPLICAS_MAX,
                 "replicas of exclusive work",
                 u64::from(EXCLUSIVE_REPLICAS_MAX),
             ),
         ];
-        bounds.into_iter().find(|(beyond, ..)| *beyond).map(|(_, what, max)| (what, max))
+        bounds.into_iter().find(|(is_exceeded, ..)| *is_exceeded).map(|(_, what, max)| (what, max))
     }
 }
 
-/// How long a voter lends a slot, by its own clock, that is lent for so long by the holder's:
-/// longer by what both may drift, so that the holder's time is over first.
-pub(crate) fn lent_for(lease: Duration) -> Duration {
+/// Returns how long a voter honours a lease by its own clock. This is the holder's duration plus a margin for
+/// the drift of both clocks, so that the lease always expires on the holder first.
+pub(crate) fn voter_lease_duration(lease: Duration) -> Duration {
     lease + lease.saturating_mul(3 * DRIFT_MAX_PPM) / 1_000_000
 }
 
@@ -178,12 +183,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_slowest_holder_is_done_before_the_fastest_voter() {
+    fn a_lease_expires_on_the_slowest_holder_before_the_fastest_voter() {
         let drift = f64::from(DRIFT_MAX_PPM) / 1e6;
-        for (least, most) in [LEASE] {
-            for lease in [least, most] {
+        for (shortest, longest) in [LEASE] {
+            for lease in [shortest, longest] {
                 let holder = lease.as_secs_f64() / (1.0 - drift);
-                let voter = lent_for(lease).as_secs_f64() / (1.0 + drift);
+                let voter = voter_lease_duration(lease).as_secs_f64() / (1.0 + drift);
                 assert!(holder < voter, "{holder} {voter}");
             }
         }

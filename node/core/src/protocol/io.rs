@@ -1,4 +1,4 @@
-//! What goes into a node and what comes out of it.
+//! The inputs and outputs of a node.
 
 use crate::event::Event;
 use crate::job::ticket::Pack;
@@ -13,318 +13,321 @@ use std::net::SocketAddr;
 use std::ops::Range;
 use std::time::Duration;
 
-/// One reconciliation stream. Numbers of our own are chosen here, those of a
-/// peer's by the driver; the two do not mix.
+/// Identifies a reconciliation stream. The node numbers the streams that it opens, and the driver numbers
+/// those opened by peers. The two sequences are independent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SyncId {
-    /// The other side.
+    /// The remote end of the stream.
     pub peer: NodeId,
-    /// Whether we began it.
+    /// Whether this node opened the stream.
     pub ours: bool,
-    /// Which.
+    /// The stream's sequence number.
     pub number: u64,
 }
 
-/// Names the answer to a command; chosen by the driver.
+/// Matches a command with its response. Chosen by the driver.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct CommandId(pub u64);
 
-/// Names a batch of writes.
+/// Identifies a batch of disk writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub struct BatchId(pub u64);
 
-/// What an executor reports of an instance.
+/// An event that the executor reports for an instance.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ExecutorEvent {
-    /// The component is compiled, or was found compiled.
+    /// The component was compiled, or was found in the compilation cache.
     Compiled {
-        /// Whether a compilation of before was used.
+        /// Whether a cached compilation was used.
         cached: bool,
-        /// How long it took.
+        /// Time taken to compile or load the component.
         took: Duration,
     },
-    /// It answers.
+    /// The instance is ready to serve requests.
     Running,
-    /// It could not start, or ended by itself.
+    /// The instance failed to start, or exited on its own.
     Failed {
-        /// Why, in words.
+        /// A description of the failure.
         reason: String,
     },
 }
 
-/// What a driver, or a simulator, feeds in.
+/// An input that the driver or simulator passes to a node.
 #[derive(Debug, Clone)]
 pub enum Input {
     /// A link to an admitted peer is up.
     LinkUp {
         /// The peer.
         peer: NodeId,
-        /// The measured round trip.
+        /// The measured round-trip time.
         rtt: Duration,
     },
-    /// The link to a peer is gone.
+    /// The link to a peer is down.
     LinkDown {
         /// The peer.
         peer: NodeId,
     },
-    /// A later measurement of a link.
+    /// A new round-trip measurement for a link.
     Rtt {
         /// The peer.
         peer: NodeId,
-        /// The round trip.
+        /// The measured round-trip time.
         rtt: Duration,
     },
-    /// Discovery or a person named an address of a node.
+    /// Discovery or a user provided addresses for a node.
     Found {
         /// The node.
         peer: NodeId,
-        /// Where it may be.
+        /// Addresses at which the node may be reachable.
         addresses: Vec<SocketAddr>,
     },
-    /// A peer that was asked for it issued a new certificate for this node.
+    /// A peer issued a new certificate for this node in response to a renewal request.
     Certified {
-        /// Its envelope, not verified yet.
+        /// The certificate's signed envelope, not yet verified.
         certificate: Vec<u8>,
     },
-    /// A datagram of an admitted peer.
+    /// A datagram arrived from an admitted peer.
     Datagram {
-        /// Who sent it, as the link authenticated it.
+        /// The sender, as authenticated by the link.
         from: NodeId,
-        /// Its bytes.
+        /// The encoded datagram.
         bytes: Vec<u8>,
     },
-    /// A record that gossip brought.
+    /// A record arrived by gossip.
     Gossip {
-        /// Its bytes.
+        /// The encoded record.
         bytes: Vec<u8>,
     },
-    /// A frame of a reconciliation.
+    /// A frame arrived on a reconciliation stream.
     Sync {
-        /// Which.
+        /// The stream.
         id: SyncId,
-        /// Its bytes.
+        /// The encoded frame.
         bytes: Vec<u8>,
     },
-    /// A reconciliation's stream ended.
+    /// A reconciliation stream was closed.
     SyncClosed {
-        /// Which.
+        /// The stream.
         id: SyncId,
     },
-    /// A fetch ended.
+    /// A blob fetch finished.
     Blob {
-        /// What was fetched.
+        /// Hash of the blob.
         hash: Hash,
-        /// Whether it is here, or why not.
+        /// `Ok` if the blob is stored locally, or the reason for the failure.
         outcome: Result<(), String>,
     },
-    /// The executor reports.
+    /// The executor reported an event for an instance.
     Executor {
-        /// Of which instance.
+        /// The instance.
         instance: InstanceId,
-        /// What.
+        /// The reported event.
         event: ExecutorEvent,
     },
-    /// A person hands in a signed record.
+    /// A user submitted a signed record.
     Submit {
-        /// Names the answer.
+        /// ID to use in the response.
         id: CommandId,
-        /// The record's envelope.
+        /// The record's signed envelope.
         bytes: Vec<u8>,
     },
-    /// A letter of an admitted peer.
+    /// A message, which may be longer than a datagram, arrived from an admitted peer.
     Letter {
-        /// Who sent it, as the link authenticated it.
+        /// The sender, as authenticated by the link.
         from: NodeId,
-        /// Its bytes.
+        /// The encoded message.
         bytes: Vec<u8>,
     },
-    /// An instance of exclusive work asks something of its data.
+    /// An instance of exclusive work requested an operation on its slot store.
     Vault {
-        /// Names the answer.
+        /// ID to use in the response.
         id: CommandId,
         /// The workload.
         workload: WorkloadName,
         /// The slot.
         slot: u32,
-        /// What.
+        /// The requested operation.
         operation: Operation,
     },
-    /// An instance asks something of a store that the replicas of its workload share.
+    /// An instance requested an operation on a store that its workload's replicas share.
     Store {
-        /// Names the answer, which is a [`StoreOutput`](crate::StoreOutput).
+        /// ID to use in the response, which is a [`StoreOutput`](crate::StoreOutput).
         id: CommandId,
-        /// What.
+        /// The store and the requested operation.
         request: Box<StoreRequest>,
     },
-    /// A lot of a job ended here.
+    /// A batch of a job finished on this node.
     Lot {
         /// The job.
         job: WorkloadName,
-        /// The lot.
+        /// The batch number.
         lot: u32,
-        /// What it left behind, or why it did not run.
+        /// The batch's output, or the reason why it did not run.
         outcome: Result<LotOutput, String>,
     },
-    /// An instance publishes a message.
+    /// An instance published a message.
     Publish {
-        /// Names the answer.
+        /// ID to use in the response.
         id: CommandId,
         /// The message.
         publication: Box<Publication>,
     },
-    /// An instance is done with a message that it was given, or is not there any more.
+    /// An instance finished handling a delivered message, or the instance is gone.
     Delivered {
-        /// Which delivery.
+        /// The delivery.
         id: DeliveryId,
-        /// Why it is to be delivered again, if so.
+        /// `Ok` if the message was handled, or the reason why it must be redelivered.
         outcome: Result<(), String>,
     },
-    /// A node that showed a certificate of this mesh told its time, also where it gets no link.
+    /// A node with a certificate of this mesh reported its wall-clock time. This can happen even if its link
+    /// is rejected.
     PeerTime {
         /// The node.
         peer: NodeId,
-        /// Its time.
+        /// The reported time.
         wall: Wall,
     },
     /// A batch of writes is durable.
     Persisted {
-        /// Which.
+        /// The batch.
         batch: BatchId,
     },
-    /// The disk takes no writes, or takes them again. Said where that changes, and at each attempt
-    /// that fails; what was handed over stays on its way, and is reported as [`Input::Persisted`]
-    /// once it is durable.
+    /// The disk started or stopped accepting writes. Sent on each change and after each failed attempt.
+    /// Writes that were already submitted remain pending, and are reported with [`Input::Persisted`] once
+    /// they are durable.
     Disk {
-        /// Whether it takes writes.
+        /// Whether the disk accepts writes.
         writes: bool,
     },
-    /// The node shall leave: hand its work over and say goodbye.
+    /// The node should leave gracefully: hand over its work and notify its peers.
     Leave,
 }
 
-/// What the executor shall run.
+/// The parameters with which the executor starts an instance.
 #[derive(Debug, Clone)]
 pub struct Start {
-    /// Names the run.
+    /// ID of the new instance.
     pub instance: InstanceId,
     /// The workload.
     pub workload: WorkloadName,
     /// The slot.
     pub slot: u32,
-    /// The release, which only verification makes.
+    /// The release to run. A `Release` can only be obtained by verification.
     pub release: Release,
     /// Environment variables of the guest.
     pub env: Vec<(String, String)>,
-    /// Memory that it may take, in bytes.
+    /// Memory limit in bytes.
     pub memory_bytes: u64,
-    /// The longest that one call may take.
+    /// Maximum duration of one call.
     pub call_time: Duration,
-    /// Calls at once.
+    /// Maximum number of concurrent calls.
     pub concurrency: u32,
-    /// The path that must answer before it counts as running, and from then on.
+    /// Path of the health check, which must succeed before the instance counts as running, and keep
+    /// succeeding.
     pub health: Option<String>,
-    /// Imports that other workloads answer.
+    /// Imports that are served by other workloads.
     pub links: Vec<Link>,
-    /// Whether calls under way end with the instance: another node may run the slot then.
+    /// Whether calls in progress are aborted when the instance stops, because another node may then run the
+    /// slot.
     pub exclusive: bool,
 }
 
-/// A lot of a job that the executor shall run.
+/// The parameters with which the executor runs a batch of a job's tasks.
 #[derive(Debug, Clone)]
 pub struct RunLot {
     /// The job.
     pub job: WorkloadName,
-    /// What tells it from every other of that name.
+    /// Hash that distinguishes the job from other jobs with the same name.
     pub identity: Hash,
-    /// The lot.
+    /// The batch number.
     pub lot: u32,
-    /// Its tasks.
+    /// Indexes of the batch's tasks.
     pub tasks: Range<u32>,
-    /// The component's release, which only verification makes.
+    /// The release to run. A `Release` can only be obtained by verification.
     pub release: Release,
-    /// The standard input of its tasks.
+    /// The standard input of the tasks.
     pub input: LotInput,
-    /// Who has the component and the input, the likeliest first.
+    /// Nodes that may have the component and the input, most likely first.
     pub providers: Vec<NodeId>,
     /// Arguments, without the program's name.
     pub args: Vec<String>,
     /// Environment variables.
     pub env: Vec<(String, String)>,
-    /// Memory that a task may take, in bytes.
+    /// Memory limit per task, in bytes.
     pub memory_bytes: u64,
-    /// The longest that a task may run.
+    /// Maximum run time of one task.
     pub task_time: Duration,
-    /// How often a task that failed is run again.
+    /// Number of times that a failed task is retried.
     pub retries: u32,
-    /// Tasks at once.
+    /// Maximum number of concurrent tasks.
     pub width: u32,
-    /// What a task may write to each of its outputs.
+    /// Maximum size in bytes of each output of a task.
     pub output_bytes_max: u64,
-    /// What the lot may leave behind.
+    /// Maximum total size in bytes of the batch's outputs.
     pub outputs_bytes_max: u64,
-    /// What its tasks may use of the world outside the mesh.
+    /// The external resources that the tasks may use.
     pub uses: Uses,
 }
 
-/// Where the standard input of a lot's tasks is.
+/// The source of standard input for the tasks of a batch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum LotInput {
-    /// They have none.
+    /// The tasks have no input.
     None,
-    /// In one pack of [inputs](crate::job::pack::Inputs), one for each.
+    /// A pack of [inputs](crate::job::pack::Inputs), with one input per task.
     Given(Pack),
-    /// In packs of [outputs](crate::job::pack::Outputs): what each task of another job wrote, for
-    /// one task each; or for a single one all of it.
+    /// Packs of another job's [outputs](crate::job::pack::Outputs). Each task reads the output of one task of
+    /// that job, or a single task reads all of them.
     Written(Vec<Pack>),
 }
 
-/// What a lot left behind.
+/// The result of a finished batch of tasks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LotOutput {
-    /// The output of each task, in the store of blobs.
+    /// The blob that contains the output of each task.
     pub output: Pack,
-    /// Tasks that failed to the last.
+    /// Number of tasks that failed on every attempt.
     pub failed: u32,
 }
 
-/// One write of a batch, all of which become durable together.
+/// One write in a batch. All writes of a batch become durable atomically.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Write {
-    /// A record under its identity.
+    /// Stores a record under its ID.
     PutRecord {
-        /// The identity's bytes.
+        /// The encoded record ID.
         key: Vec<u8>,
-        /// The envelope.
+        /// The record's signed envelope.
         value: Vec<u8>,
     },
-    /// A record that expired or was evicted.
+    /// Deletes a record that expired or was evicted.
     DropRecord {
-        /// The identity's bytes.
+        /// The encoded record ID.
         key: Vec<u8>,
     },
-    /// What the node must know of itself after a restart.
+    /// Stores the node's own state, which it needs after a restart.
     PutSelf {
-        /// Opaque to the driver.
+        /// The encoded state, opaque to the driver.
         value: Vec<u8>,
     },
-    /// A release that was taken in, so that no older one is after a restart. An entry of
-    /// its own: a node that takes in thousands does not write all of them each time.
+    /// Stores an accepted release, so that older releases are still rejected after a restart. Each release
+    /// has its own entry, so a node with thousands does not rewrite them all each time.
     PutRelease {
-        /// Its publisher and name.
+        /// The release's publisher and name.
         key: Vec<u8>,
-        /// Opaque to the driver.
+        /// The encoded entry, opaque to the driver.
         value: Vec<u8>,
     },
-    /// Something that this node keeps beside its records: of a job, or of exclusive work.
+    /// Stores local state other than records, such as that of a job or of exclusive work.
     PutEntry {
-        /// Of what, and what of it.
+        /// Key that identifies the entry's owner and the item within it.
         key: Vec<u8>,
-        /// Opaque to the driver.
+        /// The encoded entry, opaque to the driver.
         value: Vec<u8>,
     },
-    /// The same, and it is not needed any more.
+    /// Deletes an entry that was stored with [`Write::PutEntry`].
     DropEntry {
-        /// Of what, and what of it.
+        /// Key that identifies the entry's owner and the item within it.
         key: Vec<u8>,
     },
 }
@@ -335,124 +338,127 @@ impl From<Noted> for Write {
     }
 }
 
-/// What the driver, or a simulator, shall do. Most are datagrams: what is large and rare is
-/// behind a pointer.
+/// An action for the driver or simulator to perform. Most outputs are datagrams, so large and rare variants
+/// are boxed.
 #[derive(Debug, Clone)]
 pub enum Output {
     /// Send a datagram; it may be lost.
     Datagram {
-        /// To whom.
+        /// The recipient.
         to: NodeId,
-        /// Its bytes, at most `limit::DATAGRAM_BYTES_MAX`.
+        /// The encoded datagram, at most `limit::DATAGRAM_BYTES_MAX` bytes.
         bytes: Vec<u8>,
     },
-    /// Send a letter: it arrives whole, or not at all. Letters may overtake one another.
+    /// Send a message that may be longer than a datagram. It arrives complete or not at all, and may be
+    /// reordered.
     Letter {
-        /// To whom.
+        /// The recipient.
         to: NodeId,
-        /// Its bytes, at most `limit::LETTER_BYTES_MAX`.
+        /// The encoded message, at most `limit::LETTER_BYTES_MAX` bytes.
         bytes: Vec<u8>,
     },
-    /// Publish a record on gossip; it may be lost.
+    /// Publish a record by gossip; it may be lost.
     Publish {
-        /// Its bytes.
+        /// The encoded record.
         bytes: Vec<u8>,
     },
-    /// Send a frame of a reconciliation; the first of one of ours opens its stream.
+    /// Send a frame on a reconciliation stream. If this node initiates the reconciliation, the first frame
+    /// opens the stream.
     Sync {
-        /// Which.
+        /// The stream.
         id: SyncId,
-        /// Its bytes.
+        /// The encoded frame.
         bytes: Vec<u8>,
     },
-    /// Close a reconciliation's stream once its frames are sent.
+    /// Close a reconciliation stream once its frames are sent.
     SyncClose {
-        /// Which.
+        /// The stream.
         id: SyncId,
     },
-    /// Keep this certificate of our own in the place of the one before.
+    /// Replace this node's certificate with a renewed one.
     Renewed {
-        /// Its envelope.
+        /// The new certificate's signed envelope.
         certificate: Vec<u8>,
     },
-    /// Try to link to a node.
+    /// Try to establish a link to a node.
     Dial {
-        /// The node that is expected there.
+        /// The node that is expected at `addresses`.
         peer: NodeId,
-        /// Where it may be.
+        /// Addresses at which the node may be reachable.
         addresses: Vec<SocketAddr>,
     },
-    /// Ask a node for a new certificate: ours has expired, and gets no link.
+    /// Request a new certificate from a node, because this node's certificate has expired and peers reject
+    /// its links.
     AskRenewal {
-        /// The node that is expected there.
+        /// The node that is expected at `addresses`.
         peer: NodeId,
-        /// Where it may be.
+        /// Addresses at which the node may be reachable.
         addresses: Vec<SocketAddr>,
     },
-    /// Cut a peer off: its certificate was revoked.
+    /// Disconnect a peer whose certificate was revoked.
     Evict {
         /// The peer.
         peer: NodeId,
     },
-    /// Fetch a blob, verified, from the first provider that has it.
+    /// Fetch and verify a blob from the first provider that has it.
     Fetch {
-        /// Its hash.
+        /// Hash of the blob.
         hash: Hash,
-        /// Its size in bytes, as the release states it.
+        /// Size of the blob in bytes, as stated in the release.
         size: u64,
-        /// Whom to ask, the likeliest first.
+        /// Nodes that may have the blob, most likely first.
         providers: Vec<NodeId>,
     },
-    /// Compile a component that is here, so that a later start is quick.
+    /// Compile a locally stored component in advance, so that it starts quickly later.
     Prepare {
-        /// Its release, which only verification makes.
+        /// The component's release. A `Release` can only be obtained by verification.
         release: Release,
     },
-    /// Run a component that is here.
+    /// Start an instance of a locally stored component.
     Start(Box<Start>),
-    /// Run a lot of a job, and fetch first what it needs.
+    /// Run a batch of a job, after fetching its component and input.
     RunLot(Box<RunLot>),
-    /// End a lot: nobody waits for it.
+    /// Abort a batch of a job whose result is not needed.
     StopLot {
         /// The job.
         job: WorkloadName,
-        /// The lot.
+        /// The batch number.
         lot: u32,
     },
-    /// The answer to an operation on the data of exclusive work.
+    /// The response to an operation on the slot store of exclusive work.
     Vault {
-        /// Which operation.
+        /// ID of the operation.
         id: CommandId,
-        /// What came of it, or why it was not done for certain.
+        /// The result, or the reason why the operation failed or may have failed.
         result: Result<Outcome, String>,
     },
-    /// Let members fetch a blob of a job, or not any more.
+    /// Allow or forbid members to fetch a blob of a job.
     Share {
-        /// Its hash.
+        /// Hash of the blob.
         hash: Hash,
-        /// Whether they may.
+        /// Whether members may fetch the blob.
         with_members: bool,
     },
-    /// End an instance.
+    /// Stop an instance.
     Stop {
-        /// Which.
+        /// The instance to stop.
         instance: InstanceId,
     },
-    /// Make these writes durable, then say so.
+    /// Persist a batch of writes, then report [`Input::Persisted`].
     Persist {
-        /// Names the batch.
+        /// ID of the batch.
         batch: BatchId,
         /// The writes.
         writes: Vec<Write>,
     },
-    /// The answer to a command.
+    /// The response to a command.
     Reply {
-        /// Which command.
+        /// ID of the command.
         id: CommandId,
-        /// Whether it is durable, or why it was refused.
+        /// `Ok` once the command's effect is durable, or the reason why it was rejected.
         result: Result<(), String>,
     },
-    /// For people and tests.
+    /// Report an event to users and tests.
     Notify(Box<Event>),
     /// The routes or the running replicas changed.
     RoutesChanged,

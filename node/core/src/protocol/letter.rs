@@ -1,6 +1,5 @@
-//! Letters between nodes: messages that may be longer than a datagram. They arrive whole or not
-//! at all, and may overtake one another. What a letter says that others rely on is durable
-//! before it is sent.
+//! Messages between nodes that may be longer than a datagram. They arrive complete or not at all, and may be
+//! reordered. Any state in a message that other nodes rely on is persisted before the message is sent.
 
 use crate::job::message::JobMessage;
 use crate::messaging::custody::CustodyMessage;
@@ -10,19 +9,20 @@ use minicbor::{Decode, Encode};
 use orbweave_model::limit;
 use orbweave_model::wire::{self, WireError};
 
-/// One letter. Variants of a newer version are refused without harm.
+/// A message between nodes that may be longer than a datagram. Unknown variants from newer versions are
+/// safely rejected.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum Letter {
-    /// About a job.
+    /// A message about a job.
     #[n(0)]
     Job(#[n(0)] JobMessage),
-    /// About the data of exclusive work.
+    /// A message about the slot store of exclusive work.
     #[n(1)]
     Vault(#[n(0)] VaultMessage),
-    /// About messages of workloads.
+    /// A message about the custody of workloads' messages.
     #[n(2)]
     Custody(#[n(0)] CustodyMessage),
-    /// About stores that replicas share.
+    /// Messages about stores that replicas share.
     #[n(3)]
     Registers(#[n(0)] Vec<RegisterMessage>),
 }
@@ -46,13 +46,13 @@ impl From<CustodyMessage> for Letter {
 }
 
 impl Letter {
-    /// The letter's bytes.
+    /// Encodes the message.
     pub fn encode(&self) -> Vec<u8> {
         wire::encode(self)
     }
 
-    /// Reads a letter.
+    /// Decodes a message.
     pub fn decode(bytes: &[u8]) -> Result<Self, WireError> {
-        wire::decode_open("a letter", bytes, limit::LETTER_BYTES_MAX)
+        wire::decode_open("a peer message", bytes, limit::LETTER_BYTES_MAX)
     }
 }

@@ -1,36 +1,36 @@
-//! When a node can be reached, as its record says: an orbit or a table of passes for one
-//! on scheduled links, a place for one that satellites pass over.
+//! The contact plan in a node record: an orbit or a table of passes for a node on scheduled links, or the
+//! location of a ground station.
 //!
-//! All numbers are integers on the wire, and those of peers: whatever they say, a plan
-//! that was read is within bounds, and everybody makes the same orbit of it.
+//! All numbers are integers on the wire. Although they come from untrusted peers, a decoded plan is always
+//! within limits, and every node computes the same orbit from it.
 
 use minicbor::{Decode, Encode};
 use orbweave_contact::{Elements, GroundStation, Satellite, Walker, WalkerKind};
 use orbweave_model::{NodeId, Wall};
 
-/// The longest line of a two-line element set.
+/// Maximum length of a line in a two-line element set.
 const LINE_BYTES_MAX: usize = 69;
-/// Passes in one table.
+/// Maximum number of passes in a plan.
 pub const PASSES_MAX: usize = 64;
 
-/// The contact plan in a node's record. With an orbit or passes the node is on scheduled
-/// links; with a site alone it is a ground station.
+/// The contact plan in a node record. A node with an orbit or passes is on scheduled links. A node with only
+/// a site is a ground station.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Encode, Decode)]
 #[cbor(map)]
 pub struct LinkPlan {
-    /// Around the Earth.
+    /// The node's orbit around the Earth.
     #[n(0)]
     pub orbit: Option<Orbit>,
-    /// On the ground.
+    /// The node's location on the ground.
     #[n(1)]
     pub site: Option<Site>,
-    /// Contacts that nobody computes: in their order, apart from one another.
+    /// Explicitly scheduled contacts, sorted by time and non-overlapping.
     #[n(2)]
     pub passes: Option<Vec<PlannedPass>>,
 }
 
-/// An orbit that everybody can compute. A node that does not know a variant refuses the whole node
-/// record, and with it the node.
+/// An orbit in a form from which every node can compute positions. A node that does not recognise a variant
+/// rejects the whole node record, and therefore the node.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum Orbit {
     /// Two-line elements, for SGP4.
@@ -40,121 +40,121 @@ pub enum Orbit {
         /// The first line.
         #[n(0)]
         line1: String,
-        /// The second.
+        /// The second line.
         #[n(1)]
         line2: String,
     },
-    /// One place in a Walker shell.
+    /// A position in a Walker shell.
     #[n(1)]
     Walker(#[n(0)] WalkerSlot),
 }
 
-/// One place in a Walker shell.
+/// A satellite's position in a Walker shell, with the parameters of the shell.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
 pub struct WalkerSlot {
-    /// Whether planes are spread over half a turn, and not over all of it.
+    /// Whether the planes are spread over 180 degrees (Walker star) rather than 360 degrees (Walker delta).
     #[n(0)]
     pub star: bool,
-    /// Millionths of a degree.
+    /// Inclination, in millionths of a degree.
     #[n(1)]
     pub inclination_microdeg: u32,
-    /// Above the equatorial radius.
+    /// Altitude above the equatorial radius, in metres.
     #[n(2)]
     pub altitude_m: u32,
-    /// Planes of the shell.
+    /// Number of orbital planes in the shell.
     #[n(3)]
     pub planes: u32,
-    /// Satellites of each.
+    /// Number of satellites in each plane.
     #[n(4)]
     pub satellites_per_plane: u32,
-    /// Walker's *f*.
+    /// Walker's phasing parameter *f*.
     #[n(5)]
     pub phasing: u32,
-    /// When the first satellite crosses the equator at right ascension zero.
+    /// Time at which the first satellite crosses the equator at right ascension zero.
     #[n(6)]
     pub epoch: Wall,
-    /// Which plane, from zero.
+    /// Zero-based index of the satellite's plane.
     #[n(7)]
     pub plane: u32,
-    /// Which place in it, from zero.
+    /// Zero-based index of the satellite within its plane.
     #[n(8)]
     pub slot: u32,
 }
 
-/// A place on the ground with an antenna.
+/// The location of a ground station's antenna.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
 pub struct Site {
-    /// Geodetic, millionths of a degree.
+    /// Geodetic latitude, in millionths of a degree.
     #[n(0)]
     pub latitude_microdeg: i32,
-    /// East, millionths of a degree.
+    /// Longitude east, in millionths of a degree.
     #[n(1)]
     pub longitude_microdeg: i32,
-    /// Above the ellipsoid.
+    /// Altitude above the ellipsoid, in metres.
     #[n(2)]
     pub altitude_m: i32,
-    /// It reaches satellites from here on, in thousandths of a degree above the horizon.
+    /// Minimum elevation above the horizon at which a satellite is reachable, in thousandths of a degree.
     #[n(3)]
     pub min_elevation_millideg: u32,
 }
 
-/// A contact that was agreed on.
+/// An explicitly scheduled contact.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
 pub struct PlannedPass {
-    /// From here,
+    /// Start of the contact (inclusive).
     #[n(0)]
     pub begins: Wall,
-    /// until before here.
+    /// End of the contact (exclusive).
     #[n(1)]
     pub ends: Wall,
-    /// With whom; with anybody, if nothing is said.
+    /// The node at the other end of the contact, or `None` for any node.
     #[n(2)]
     pub host: Option<NodeId>,
 }
 
 impl LinkPlan {
-    /// Whether the node that says this is on scheduled links.
+    /// Returns whether the plan describes a node on scheduled links.
     pub fn is_scheduled(&self) -> bool {
         self.orbit.is_some() || self.passes.is_some()
     }
 
-    /// Checks every number, and makes of it what computes.
+    /// Validates the plan and converts it to the form used for computations.
     pub fn chart(&self, name: &str) -> Result<Chart, String> {
         let satellite = self.orbit.as_ref().map(|orbit| orbit.satellite(name)).transpose()?;
         let station = self.site.as_ref().map(|site| site.station(name)).transpose()?;
         let passes = self.passes.clone().unwrap_or_default();
         if passes.len() > PASSES_MAX {
-            return Err(format!("{} passes, and at most {PASSES_MAX} may be", passes.len()));
+            return Err(format!("{} passes exceed the maximum of {PASSES_MAX}", passes.len()));
         }
-        let apart = passes.windows(2).all(|pair| pair[0].ends <= pair[1].begins);
-        if !apart || passes.iter().any(|pass| pass.begins >= pass.ends) {
+        let are_disjoint = passes.windows(2).all(|pair| pair[0].ends <= pair[1].begins);
+        if !are_disjoint || passes.iter().any(|pass| pass.begins >= pass.ends) {
             return Err("passes out of order".to_owned());
         }
         Ok(Chart { satellite, station, passes })
     }
 }
 
-/// A [`LinkPlan`] that was checked.
+/// A validated [`LinkPlan`], in the form used for computations.
 #[derive(Debug, Clone, Default)]
 pub struct Chart {
-    /// Its orbit.
+    /// The node's orbit, if it is a satellite.
     pub satellite: Option<Satellite>,
-    /// Its place.
+    /// The node's location, if it is a ground station.
     pub station: Option<GroundStation>,
-    /// Its table.
+    /// The node's explicitly scheduled passes.
     pub passes: Vec<PlannedPass>,
 }
 
 impl Chart {
-    /// The pass of its table in which a time lies.
+    /// Returns the scheduled pass that contains the time `at`.
     pub fn pass_at(&self, at: Wall) -> Option<&PlannedPass> {
         self.passes.iter().find(|pass| pass.begins <= at && at < pass.ends)
     }
 
-    /// Whether it says nothing any more: its last pass is over, and there is no orbit.
+    /// Returns whether the plan has expired: it has no orbit, and its last pass has ended.
     pub fn is_over(&self, at: Wall) -> bool {
         self.satellite.is_none() && self.passes.last().is_some_and(|pass| pass.ends <= at)
     }
@@ -165,13 +165,15 @@ impl Orbit {
         match self {
             Orbit::Elements { line1, line2 } => {
                 if line1.len() > LINE_BYTES_MAX || line2.len() > LINE_BYTES_MAX {
-                    return Err("a line of elements that is too long".to_owned());
+                    return Err("a TLE line is too long".to_owned());
                 }
                 if [line1, line2].iter().any(|line| line.contains(['\n', '\r'])) {
-                    return Err("a line of elements that is two".to_owned());
+                    return Err("a TLE line contains a line break".to_owned());
                 }
                 let sets = Elements::parse_all(&format!("{line1}\n{line2}\n")).map_err(|e| e.to_string())?;
-                let [elements] = sets.as_slice() else { return Err("no elements".to_owned()) };
+                let [elements] = sets.as_slice() else {
+                    return Err("expected exactly one TLE set".to_owned());
+                };
                 Satellite::from_elements(elements).map_err(|e| e.to_string())
             }
             Orbit::Walker(slot) => {
@@ -183,7 +185,7 @@ impl Orbit {
 }
 
 impl WalkerSlot {
-    /// The shell that it is a place of.
+    /// Returns the Walker shell that contains this position.
     pub fn shell(&self, name: &str) -> Walker {
         Walker {
             name: name.to_owned(),
@@ -199,7 +201,7 @@ impl WalkerSlot {
 }
 
 impl Site {
-    /// The station there.
+    /// Returns the ground station at this site.
     pub fn station(&self, name: &str) -> Result<GroundStation, String> {
         GroundStation::new(
             name,

@@ -1,5 +1,4 @@
-//! What nodes say to one another in datagrams: membership, offers and their
-//! answers, and records that are in a hurry.
+//! Datagrams between nodes: membership messages, offers and their responses, and urgent records.
 
 use crate::exclusive::Change;
 use minicbor::{Decode, Encode};
@@ -8,42 +7,42 @@ use orbweave_model::{Resources, WorkloadName, limit};
 use orbweave_scheduler::coordinate::Coordinate;
 use orbweave_scheduler::verdict::Verdict;
 
-/// One datagram. Variants of a newer version are refused without harm.
+/// A datagram between nodes. Unknown variants from newer versions are safely rejected.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum Message<'b> {
-    /// Membership has a framing of its own.
+    /// A membership message, which has its own framing.
     #[n(0)]
     Membership(#[cbor(b(0), with = "minicbor::bytes")] &'b [u8]),
-    /// A placer offers a slot.
+    /// A placer's offer of a slot.
     #[n(1)]
     Offer(#[n(0)] Offer),
-    /// The candidate's answer.
+    /// A candidate's response to an offer.
     #[n(2)]
     Answer(#[n(0)] Answer),
-    /// A record that its reader should not wait for.
+    /// An urgent record, sent directly to the receiver.
     #[n(3)]
     Record(#[cbor(b(0), with = "minicbor::bytes")] &'b [u8]),
-    /// Digests of records that are new: whoever lacks one asks for it.
+    /// Digests of new records. The receiver requests the records that it lacks.
     #[n(4)]
     Rumour(#[cbor(b(0), with = "minicbor::bytes")] &'b [u8]),
-    /// Those that the reader of a rumour lacks.
+    /// A request for records that were announced in a [`Message::Rumour`].
     #[n(5)]
     Ask(#[cbor(b(0), with = "minicbor::bytes")] &'b [u8]),
-    /// Membership among the gateways of all zones.
+    /// A membership message between the gateways of different zones.
     #[n(6)]
     Between(#[cbor(b(0), with = "minicbor::bytes")] &'b [u8]),
-    /// A holder of exclusive work asks a voter for a slot.
+    /// A request from a holder of exclusive work to a voter for a lease on a slot.
     #[n(7)]
     LeaseRequest(#[n(0)] LeaseRequest),
-    /// What the voter says.
+    /// A voter's response to a lease request.
     #[n(8)]
     LeaseAnswer(#[n(0)] LeaseAnswer),
-    /// About stores that replicas share: a letter that is short enough.
+    /// A message about shared stores that is short enough for a datagram.
     #[n(9)]
     Registers(#[cbor(b(0), with = "minicbor::bytes")] &'b [u8]),
 }
 
-/// Asks a voter to lend a slot, or to lend it for longer.
+/// A request to a voter to grant or renew the lease on a slot.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
 pub struct LeaseRequest {
@@ -53,15 +52,15 @@ pub struct LeaseRequest {
     /// The slot.
     #[n(1)]
     pub slot: u32,
-    /// Higher than that of whoever had it before.
+    /// The requester's ballot, which must be higher than that of the previous lease holder.
     #[n(2)]
     pub ballot: u64,
-    /// Names the answer.
+    /// Request ID, which the response repeats.
     #[n(3)]
     pub round: u64,
 }
 
-/// A voter's answer to a request.
+/// A voter's response to a [`LeaseRequest`].
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
 pub struct LeaseAnswer {
@@ -71,106 +70,106 @@ pub struct LeaseAnswer {
     /// The slot.
     #[n(1)]
     pub slot: u32,
-    /// That of the request.
+    /// The `round` of the request.
     #[n(2)]
     pub round: u64,
-    /// Why not; none where the slot is lent, durably.
+    /// The reason for a refusal, or `None` if the lease was granted and persisted.
     #[n(3)]
     pub refused: Option<Refusal>,
-    /// Under which ballot it is lent.
+    /// The ballot under which the lease was granted.
     #[n(4)]
     pub ballot: Option<u64>,
-    /// The change of voters by which its author came to lend it; none where it is one of the first.
+    /// The change that created the sender's voter set, or `None` for the initial set.
     #[n(5)]
     pub change: Option<Change>,
 }
 
-/// Why a voter does not lend a slot.
+/// The reason why a voter refused a lease.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
 pub struct Refusal {
-    /// The highest ballot under which it lent the slot.
+    /// The highest ballot under which the voter has granted a lease on the slot.
     #[n(0)]
     pub highest: u64,
-    /// It is lent to another for so long, in milliseconds.
+    /// Remaining duration of another node's lease on the slot, in milliseconds.
     #[n(1)]
     pub wait_ms: u64,
 }
 
-/// A placer offers a slot, or several in a row, to the candidate that it thinks best.
+/// A placer's offer of one or more consecutive slots to the best candidate.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
 pub struct Offer {
-    /// Names the answer; chosen by the placer.
+    /// Offer ID, chosen by the placer and repeated in the response.
     #[n(0)]
     pub id: u64,
     /// The workload.
     #[n(1)]
     pub workload: WorkloadName,
-    /// The generation that the placer sees.
+    /// The workload's generation, as known to the placer.
     #[n(2)]
     pub generation: u64,
-    /// The first slot.
+    /// The first offered slot.
     #[n(3)]
     pub slot: u32,
-    /// The highest epoch of a claim on it that the placer has seen, and takes for dead.
+    /// The highest epoch of any claim on the slot that the placer has seen and considers dead.
     #[n(4)]
     pub epoch_seen: u64,
-    /// How many slots of the workload the placer thinks that the candidate holds.
+    /// Number of the workload's slots that the candidate holds, as known to the placer.
     #[n(5)]
     pub held: u32,
-    /// The placer's score of the place, frozen in the claim.
+    /// The candidate's placement score, computed by the placer and recorded in the claim.
     #[n(6)]
     pub score: i64,
-    /// How many slots in a row, where it is more than one. The candidate takes as many of
-    /// them as it has room for, the first at least; the version before takes that alone.
+    /// Number of consecutive slots, if more than one. A candidate that accepts takes as many as it has
+    /// capacity for, and at least the first. Nodes of the previous version take only the first.
     #[n(7)]
     pub count: Option<u32>,
 }
 
-/// What a candidate says to an offer, with its true figures.
+/// A candidate's response to an [`Offer`], with its actual resources and load.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
 pub struct Answer {
-    /// The offer that it answers.
+    /// ID of the offer.
     #[n(0)]
     pub id: u64,
-    /// Whether it claims the slot: durably, when it says `Fits`.
+    /// The candidate's decision. `Fits` means that it has claimed the slot and persisted the claim.
     #[n(1)]
     pub verdict: Verdict,
-    /// What it has free.
+    /// The candidate's free resources.
     #[n(2)]
     pub free: Resources,
-    /// How many slots of that workload it holds.
+    /// Number of the workload's slots that the candidate holds.
     #[n(3)]
     pub held: u32,
-    /// How many slots it holds in all.
+    /// Total number of slots that the candidate holds.
     #[n(4)]
     pub load: u32,
 }
 
-/// The load that rides on heartbeats, probes and their answers.
+/// A node's load, piggybacked on heartbeats, probes and their responses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Encode, Decode)]
 #[cbor(map)]
 pub struct Load {
-    /// What is free.
+    /// The node's free resources.
     #[n(0)]
     pub free: Resources,
-    /// Slots held.
+    /// Number of slots that the node holds.
     #[n(1)]
     pub slots: u32,
-    /// Where it is on the map of round trips.
+    /// The node's network coordinate, which is used to estimate round-trip times.
     #[n(2)]
     pub coordinate: Option<Coordinate>,
 }
 
 impl<'b> Message<'b> {
-    /// The datagram's bytes.
+    /// Encodes the datagram.
     pub fn encode(&self) -> Vec<u8> {
         wire::encode(self)
     }
 
-    /// Reads a datagram.
+    /// Decodes a datagram.
     pub fn decode(bytes: &'b [u8]) -> Result<Self, WireError> {
         wire::decode_open("a datagram", bytes, limit::DATAGRAM_BYTES_MAX)
     }

@@ -1,6 +1,6 @@
-//! All that crosses the border of a node: the bodies of records, messages, entries of its store, and
-//! what its driver feeds in and gets out. Types with their encoding and their bounds; nothing here
-//! has a state or decides.
+//! All data that crosses a node's boundary: record bodies, messages, database entries, and the driver's
+//! inputs and outputs. This module only defines types, with their encoding and limits. It has no state and
+//! makes no decisions.
 
 pub mod allotment;
 pub(crate) mod body;

@@ -1,6 +1,6 @@
-//! What a node says of itself: the body of its node record.
+//! The body of a node record, in which a node describes itself.
 
-use crate::common::joined;
+use crate::common::concat_cbor_maps;
 use crate::link_plan::LinkPlan;
 use minicbor::bytes::ByteVec;
 use minicbor::{Decode, Encode};
@@ -9,93 +9,93 @@ use orbweave_model::{Labels, Resources, Wall, limit};
 use orbweave_scheduler::coordinate::Coordinate;
 use std::net::SocketAddr;
 
-/// Interfaces that one node may deny.
+/// Maximum number of interfaces that a node may deny.
 pub const DENIES_MAX: usize = 64;
 
-/// One run of a node's process. Its record names it behind its [`NodeInfo`], as nodes of the first release
-/// do not know it.
+/// An incarnation of a node: one run of its process. It is encoded after the [`NodeInfo`] in the node record,
+/// because nodes of the first release do not support it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
 pub struct Life {
-    /// Drawn at its start.
+    /// A random number chosen at startup.
     #[n(0)]
     pub number: u64,
-    /// When it began.
+    /// Time at which the process started.
     #[n(1)]
     pub began: Wall,
 }
 
-/// A node's own statement. It carries the certificate, so that whoever holds the
-/// record can judge its author without asking anybody.
+/// A node's description of itself. It includes the node's certificate, so that the record's author can be
+/// verified without contacting another node.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
 pub struct NodeInfo {
-    /// Higher with each start, and after each time that the mesh held it for dead.
+    /// A number that increases each time the node starts or is declared down.
     #[n(0)]
     pub generation: u64,
-    /// Where it can be reached, as `ip:port` or `dns-name:port`: quinn on UDP, libp2p on TCP.
+    /// The node's addresses, as `ip:port` or `dns-name:port`. quinn listens on UDP and libp2p on TCP.
     #[n(1)]
     pub addresses: Vec<String>,
-    /// Its failure domain.
+    /// The node's zone, which is its failure domain.
     #[n(2)]
     pub zone: String,
-    /// Its labels.
+    /// The node's labels.
     #[n(3)]
     pub labels: Labels,
-    /// What it has.
+    /// The node's total resources.
     #[n(4)]
     pub capacity: Resources,
-    /// Its certificate.
+    /// The node's encoded certificate.
     #[n(5)]
     pub certificate: ByteVec,
-    /// The version of the program.
+    /// The node's software version.
     #[n(6)]
     pub version: String,
-    /// When it can be reached, or what it reaches, where orbits or tables say it.
+    /// The node's contact plan, if an orbit or a table of passes determines its connectivity.
     #[n(7)]
     pub plan: Option<LinkPlan>,
-    /// How long its records hold, where that is longer than usual. The store reads it.
+    /// TTL of the node's records in milliseconds, if longer than the default. Read by the record store.
     #[n(8)]
     pub lives_ms: Option<u64>,
-    /// Interfaces, or packages of them, that it grants no guest.
+    /// Interfaces, or packages of interfaces, that the node grants to no guest.
     #[n(9)]
     pub denies: Option<Vec<String>>,
-    /// Where it was on the map of round trips, if it was sure of that.
+    /// The node's network coordinate for estimating round-trip times, if it was reliable.
     #[n(10)]
     pub coordinate: Option<Coordinate>,
-    /// Whether it left in order, and is not missed.
+    /// Whether the node left gracefully, so that its absence is not treated as a failure.
     #[n(11)]
     pub left: Option<bool>,
 }
 
-/// What a node's record says beside its [`NodeInfo`].
+/// The incarnation field, which a node record contains in addition to its [`NodeInfo`].
 #[derive(Encode, Decode)]
 #[cbor(map)]
-struct LifeAlone {
+struct IncarnationField {
     #[n(12)]
-    life: Option<Life>,
+    incarnation: Option<Life>,
 }
 
 impl Life {
-    /// The run that the body of a node's record names, if it does.
+    /// Decodes the incarnation from the body of a node record, if it has one.
     pub fn decode(body: &[u8]) -> Result<Option<Self>, WireError> {
-        let alone: LifeAlone = wire::decode_open("a node record", body, limit::RECORD_BYTES_MAX)?;
-        Ok(alone.life)
+        let field: IncarnationField = wire::decode_open("a node record", body, limit::RECORD_BYTES_MAX)?;
+        Ok(field.incarnation)
     }
 }
 
 impl NodeInfo {
-    /// The bytes of a record's body.
+    /// Encodes the node's description as a record body.
     pub fn encode(&self) -> Vec<u8> {
         wire::encode(self)
     }
 
-    /// The bytes of a record's body that also names the run of the process.
-    pub fn encode_with(&self, life: Option<Life>) -> Vec<u8> {
-        joined(&self.encode(), &wire::encode(&LifeAlone { life }))
+    /// Encodes a record body that also contains the node's incarnation.
+    pub fn encode_with(&self, incarnation: Option<Life>) -> Vec<u8> {
+        concat_cbor_maps(&self.encode(), &wire::encode(&IncarnationField { incarnation }))
     }
 
-    /// Reads a record's body and checks its bounds.
+    /// Decodes a record body and validates its limits.
     pub fn decode(body: &[u8]) -> Result<Self, WireError> {
         let info: Self = wire::decode_open("a node record", body, limit::RECORD_BYTES_MAX)?;
         let malformed = |why: &str| WireError::Malformed { what: "a node record", why: why.to_owned() };
@@ -103,10 +103,10 @@ impl NodeInfo {
             return Err(malformed("too many addresses"));
         }
         if info.zone.len() > limit::NAME_BYTES_MAX || info.version.len() > limit::NAME_BYTES_MAX {
-            return Err(malformed("a zone or version that is too long"));
+            return Err(malformed("the zone name or version is too long"));
         }
         if info.denies.as_ref().is_some_and(|denies| denies.len() > DENIES_MAX) {
-            return Err(malformed("too many interfaces that it denies"));
+            return Err(malformed("too many denied interfaces"));
         }
         if let Some(why) = info.plan.as_ref().and_then(|plan| plan.chart("it").err()) {
             return Err(malformed(&why));
@@ -114,17 +114,17 @@ impl NodeInfo {
         Ok(info)
     }
 
-    /// Whether all but its place on the map of round trips is as in another one.
+    /// Returns whether `self` and `other` are equal except for their network coordinates.
     pub fn differs_in_place_alone(&self, other: &Self) -> bool {
         *self == Self { coordinate: self.coordinate, ..other.clone() }
     }
 
-    /// Whether it is on scheduled links.
+    /// Returns whether the node is on scheduled links.
     pub fn is_scheduled(&self) -> bool {
         self.plan.as_ref().is_some_and(LinkPlan::is_scheduled)
     }
 
-    /// The addresses that are well-formed.
+    /// Returns the addresses that parse as socket addresses.
     pub fn socket_addresses(&self) -> Vec<SocketAddr> {
         self.addresses.iter().filter_map(|a| a.parse().ok()).collect()
     }

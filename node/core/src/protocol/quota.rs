@@ -1,47 +1,47 @@
-//! Quotas, and reports on them.
+//! Namespace quotas and usage reports.
 
 use minicbor::{Decode, Encode};
 use orbweave_model::wire::{self, WireError};
 use orbweave_model::{Namespace, Resources, Wall, limit};
 use orbweave_scheduler::quota::Bounds;
 
-/// The body of a quota record: what an admission key says of a namespace.
+/// The body of a quota record, with which an admission key limits the resources of a namespace.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
 pub struct Quota {
-    /// Counts up with each change.
+    /// Version of the record, incremented with each change.
     #[n(0)]
     pub generation: u64,
-    /// What all its replicas together may have; no bound at all where none is said.
+    /// Limits on the total resources of the namespace's replicas. A resource without a limit is unrestricted.
     #[n(1)]
     pub bounds: Bounds,
 }
 
 impl Quota {
-    /// The bytes of a record's body.
+    /// Encodes the quota as a record body.
     pub fn encode(&self) -> Vec<u8> {
         wire::encode(self)
     }
 
-    /// Reads a record's body.
+    /// Decodes a record body.
     pub fn decode(body: &[u8]) -> Result<Self, WireError> {
         wire::decode_open("a quota", body, limit::RECORD_BYTES_MAX)
     }
 }
 
-/// A namespace, and what its workloads have of what they may have.
+/// The quota and resource usage of a namespace.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct NamespaceReport {
     /// The namespace.
     pub namespace: Namespace,
-    /// The generation of its quota; 0 where it never had one.
+    /// Generation of the quota, or 0 if the namespace has never had one.
     pub generation: u64,
-    /// When that was said.
+    /// Time at which the quota was set.
     pub said: Wall,
-    /// What all its replicas together may have.
+    /// Limits on the total resources of the namespace's replicas.
     pub bounds: Bounds,
-    /// What those take that are covered, whether they run or not.
+    /// Resources allocated to the replicas that fit in the quota, whether or not they are running.
     pub used: Resources,
-    /// Replicas that are wanted and not covered.
+    /// Number of requested replicas that do not fit in the quota.
     pub uncovered: u32,
 }

@@ -1,5 +1,5 @@
-//! A store that the replicas of a workload share. Each of its keys is a register of its own, kept by the
-//! workload's voters and written by majorities: what nodes say to one another about it, and write down.
+//! Messages and persistent entries of the stores that a workload's replicas share. Each key is an independent
+//! register, which the workload's voters store and which is written by quorum.
 
 use crate::exclusive::{Change, Exclusive};
 use crate::object::ObjectChange;
@@ -8,110 +8,114 @@ use minicbor::{Decode, Encode};
 use orbweave_model::{Wall, WorkloadName};
 use std::time::Duration;
 
-/// One key.
+/// Maximum size of a key, in bytes.
 pub const KEY_BYTES_MAX: usize = 1_024;
-/// One value: it fits a letter.
+/// Maximum size of a value, in bytes. A value must fit in one message between nodes.
 pub const VALUE_BYTES_MAX: usize = 512 * 1024;
-/// Keys and values of one store, unless its manifest says otherwise.
+/// Default limit on the total size of a store's keys and values, in bytes.
 pub const STORE_BYTES: u64 = 64 << 20;
-/// The most that a manifest may say: voters have all of it in memory.
+/// Maximum store size that a manifest may specify, in bytes. Voters hold the whole store in memory.
 pub const STORE_BYTES_MAX: u64 = 1 << 30;
-/// Keys of one operation.
+/// Maximum number of keys in one operation.
 pub const KEYS_AT_ONCE_MAX: usize = 1_000;
-/// Values of one answer, together.
+/// Maximum total size of the values in one response, in bytes.
 pub const ANSWER_BYTES_MAX: usize = 16 << 20;
-/// Writers of which a register remembers the last write.
+/// Maximum number of writers whose last write a register remembers.
 pub const WRITERS_MAX: usize = 16;
 
-/// Who keeps the stores of a workload that its replicas share.
+/// The voters that hold a workload's shared stores.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
 pub struct StoreVoters {
-    /// The voters, and those after them. There is no lease.
+    /// The voter set and its successor. The lease duration is unused.
     #[n(0)]
     pub voters: Exclusive,
-    /// When they were first chosen: a node that lost its memory later may have forgotten what it had of the store.
+    /// Time at which the voters were first chosen. A node that lost its state after this time may have lost
+    /// data of the stores.
     #[n(1)]
     pub since: Wall,
 }
 
-/// What an instance asks of a shared store.
+/// An operation on a shared store.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum StoreOperation {
-    /// The values of some keys.
+    /// Reads the values of the given keys.
     Get(Vec<String>),
-    /// Sets some keys, or deletes them: each by itself.
+    /// Sets or deletes the given keys. Each key is written independently.
     Set(Vec<(String, Option<Vec<u8>>)>),
-    /// Adds to a number, which is 0 where there is none.
+    /// Adds to the integer under a key. A missing value counts as 0.
     Add(String, i64),
-    /// Sets a key if it has this value.
+    /// Compare-and-swap: sets a key to the second value if it currently has the first.
     Swap(String, Option<Vec<u8>>, Vec<u8>),
-    /// Keys behind this one, in order.
+    /// Lists the keys after the given one, in sorted order.
     Keys(Option<String>),
-    /// Of the index of a container: changes these objects, each by itself.
+    /// Changes objects in a container's index. Each object is changed independently.
     Change(Vec<(String, ObjectChange)>),
 }
 
-/// What came of it.
+/// The result of a [`StoreOperation`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum StoreOutcome {
-    /// The values, in the order in which they were asked for.
+    /// The values, in the order of the requested keys.
     Values(Vec<Option<Vec<u8>>>),
-    /// It is done, durably.
+    /// The write is complete and durable.
     Done,
-    /// The number after the addition. Of an upload that begins: so many bytes it may have.
+    /// The value after an addition or, at the start of an upload, the maximum size of the object in bytes.
     Number(i64),
-    /// Whether it had the value, and was set.
+    /// Whether the key had the expected value and was set.
     Swapped(bool),
-    /// Keys, and the last one that was looked at, where there are more.
+    /// A page of keys and, if there are more, the last key examined, from which to continue.
     Keys(Vec<String>, Option<String>),
 }
 
-/// An operation of an instance.
+/// An instance's request to a shared store.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StoreRequest {
-    /// Whose store it is.
+    /// The workload that owns the store.
     pub workload: WorkloadName,
-    /// Its name in the manifest.
+    /// The store's name in the manifest.
     pub store: String,
-    /// What is asked.
+    /// The requested operation.
     pub operation: StoreOperation,
-    /// The answer comes by then.
+    /// Timeout within which a response is guaranteed.
     pub within: Duration,
 }
 
-/// Numbers an attempt to write a register: a time in microseconds, and a number that was drawn for it alone.
+/// A Paxos ballot, which identifies an attempt to write a register: a time in microseconds and a random
+/// tie-breaker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Encode, Decode)]
 #[cbor(array)]
 pub struct Ballot(#[n(0)] pub u64, #[n(1)] pub u64);
 
-/// What a register holds.
+/// The contents of a register.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Encode, Decode)]
 #[cbor(array)]
 pub struct Content {
-    /// The value; none before the first write, and after a deletion.
+    /// The value, or `None` before the first write and after a deletion.
     #[n(0)]
     pub value: Option<ByteVec>,
-    /// How often it was written, and for how many nodes each time: how many marks were left.
+    /// Total number of write marks ever added. A write adds one mark for each node on whose behalf it was
+    /// made.
     #[n(1)]
     pub writes: u64,
-    /// The last write of each node that wrote lately, the newest last: the node, as it calls itself since it
-    /// started, and the mark of that write. Whoever got no answer finds its own.
+    /// The last write of each recent writer, newest last, as a writer ID (chosen when the node starts) and a
+    /// sequence number. A writer that received no response looks for its mark here to learn whether the write
+    /// took effect.
     #[n(2)]
     pub marks: Vec<(u64, u64)>,
-    /// When the value is to be deleted.
+    /// Time at which the value expires.
     #[n(3)]
     pub expires: Option<Wall>,
 }
 
-/// Which register: of whom, by which change its voters vote, in which store, under which key.
+/// The address of a register: its workload, voter set, store and key.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(array)]
 pub struct Place {
     /// The workload.
     #[n(0)]
     pub workload: WorkloadName,
-    /// The change by which its voters came to vote.
+    /// The change that created the voter set being addressed.
     #[n(1)]
     pub change: Change,
     /// The store.
@@ -122,118 +126,126 @@ pub struct Place {
     pub key: String,
 }
 
-/// What is to be done with one register.
+/// An operation on a single register.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum RegisterAct {
-    /// Reads it.
+    /// Reads the value.
     #[n(0)]
     Get,
-    /// Writes it, or deletes it.
+    /// Sets the value, or deletes it if `None`.
     #[n(1)]
     Set(#[n(0)] Option<ByteVec>),
-    /// Adds to its number.
+    /// Adds to the register's integer value.
     #[n(2)]
     Add(#[n(0)] i64),
-    /// Writes it if it has the first value.
+    /// Compare-and-swap: writes the second value if the register has the first.
     #[n(3)]
     Swap(#[n(0)] Option<ByteVec>, #[n(1)] ByteVec),
-    /// Changes the object that it is about.
+    /// Changes the object that the register describes.
     #[n(4)]
     Change(#[n(0)] ObjectChange),
 }
 
-/// What came of it.
+/// The result of a [`RegisterAct`].
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum RegisterPiece {
-    /// Its value.
+    /// The value that was read.
     #[n(0)]
     Value(#[n(0)] Option<ByteVec>),
-    /// It is written.
+    /// The write succeeded.
     #[n(1)]
     Done,
-    /// The number after the addition.
+    /// The value after the addition.
     #[n(2)]
     Number(#[n(0)] i64),
-    /// Whether it had that value, and was written.
+    /// Whether the register had the expected value and was written.
     #[n(3)]
     Swapped(#[n(0)] bool),
 }
 
-/// What one node does with a register for another one.
+/// Operations on one register that a node forwards to another node to execute.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(array)]
 pub struct ForwardedTask {
-    /// By which its owner finds it in the register: the owner, and this task.
+    /// The write mark by which the sender can recognise the task in the register: its writer ID and a
+    /// sequence number.
     #[n(0)]
     pub mark: (u64, u64),
-    /// It is done by no higher ballot than one of this time. From then on the other may do it itself.
+    /// The highest ballot time under which the task may be executed. Above it, the sender may execute the
+    /// task itself.
     #[n(1)]
     pub until: u64,
-    /// What is to be done, one after the other.
+    /// The operations, in execution order.
     #[n(2)]
     pub acts: Vec<RegisterAct>,
 }
 
-/// One message, and the round that it belongs to. Its sender chooses that, and the answer repeats it.
+/// A message of the register protocol, with the round that it belongs to.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(array)]
 pub struct RegisterMessage {
-    /// The round.
+    /// The round ID, chosen by the requester and repeated in the response.
     #[n(0)]
     pub round: u64,
-    /// What is said.
+    /// The request or response.
     #[n(1)]
     pub body: RegisterBody,
 }
 
-/// What is said of registers.
+/// A request or response of the register protocol.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum RegisterBody {
-    /// What does it hold?
+    /// Requests the contents of a register.
     #[n(0)]
     Read(#[n(0)] Place),
-    /// Take part in no lower ballot.
+    /// Requests a promise to reject all ballots below the given one.
     #[n(1)]
     Prepare(#[n(0)] Place, #[n(1)] Ballot),
-    /// Hold this, and after it take part in no ballot below the second one.
+    /// Requests that the voter store the contents under the first ballot, and then reject ballots below the
+    /// second.
     #[n(2)]
     Accept(#[n(0)] Place, #[n(1)] Ballot, #[n(2)] Content, #[n(3)] Option<Ballot>),
-    /// All hold the deletion of this ballot: forget the register.
+    /// Notifies the voter that all voters have the deletion with this ballot, so the register can be removed.
     #[n(3)]
     Forget(#[n(0)] Place, #[n(1)] Ballot),
-    /// Which keys come after this place?
+    /// Requests the keys that follow the given one.
     #[n(4)]
     List(#[n(0)] Place),
-    /// One of the next voters, or one that lost its memory: what do you hold behind this store and key?
+    /// Requests the registers that follow the given store and key. Sent by a future voter, or by one that
+    /// lost its state.
     #[n(5)]
     Copy(#[n(0)] WorkloadName, #[n(1)] Option<(String, String)>),
-    /// To `Read`: this, by this ballot.
+    /// Response to `Read`: the contents and the ballot under which they were accepted.
     #[n(6)]
     Held(#[n(0)] Ballot, #[n(1)] Content),
-    /// To `Prepare`: promised. This is held until now, and the store has so many bytes.
+    /// Response to `Prepare`: the promise, with the last accepted ballot and contents, and the store's size
+    /// in bytes.
     #[n(7)]
     Promised(#[n(0)] Ballot, #[n(1)] Content, #[n(2)] u64),
-    /// To `Accept`: it is durable.
+    /// Response to `Accept`: the contents are durable.
     #[n(8)]
     Accepted,
-    /// To either: another one has a promise of this ballot. Zero where this node does not vote now.
+    /// Response to `Prepare` or `Accept`: the given ballot was promised to another proposer. It is zero if
+    /// the node is not currently voting.
     #[n(9)]
     Refused(#[n(0)] Ballot),
-    /// To `List`: keys with their ballots, and whether they have a value; and whether there are more.
+    /// Response to `List`: the keys, each with its ballot and whether it has a value, and whether more keys
+    /// follow.
     #[n(10)]
     Listed(#[n(0)] Vec<(String, Ballot, bool)>, #[n(1)] bool),
-    /// To `Copy`: registers, the highest ballot that was promised, and whether there are more.
+    /// Response to `Copy`: the registers, the highest promised ballot, and whether more registers follow.
     #[n(11)]
     Copied(#[n(0)] Vec<RegisterEntry>, #[n(1)] Ballot, #[n(2)] bool),
-    /// To a voter through which others write too: do this.
+    /// Requests that the voter that coordinates a busy store's writes execute a task.
     #[n(12)]
     Forward(#[n(0)] Place, #[n(1)] ForwardedTask),
-    /// To `Forward`: what came of each act, or nothing if the task was not done. `Refused`: this node does none.
+    /// Response to `Forward`: the result of each operation, or no results if the task was not executed. A
+    /// node that accepts no forwarded tasks responds with `Refused` instead.
     #[n(13)]
     Answered(#[n(0)] Vec<Result<RegisterPiece, String>>),
 }
 
-/// A register, as it is written down.
+/// The persistent form of a register.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(array)]
 pub struct RegisterEntry {
@@ -246,10 +258,10 @@ pub struct RegisterEntry {
     /// The key.
     #[n(2)]
     pub key: String,
-    /// By which ballot it holds that.
+    /// The ballot under which the contents were accepted.
     #[n(3)]
     pub ballot: Ballot,
-    /// What it holds.
+    /// The register's contents.
     #[n(4)]
     pub content: Content,
 }

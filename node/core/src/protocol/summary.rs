@@ -1,5 +1,4 @@
-//! What a zone says of itself to all others: the body of a summary record, by each of its
-//! gateways.
+//! Zone summaries: the records in which each gateway describes its zone to other zones.
 
 use minicbor::bytes::ByteVec;
 use minicbor::{Decode, Encode};
@@ -7,118 +6,117 @@ use orbweave_model::wire::{self, WireError};
 use orbweave_model::{Labels, NodeId, Resources, limit};
 use std::net::SocketAddr;
 
-/// Kinds of place that a summary tells of.
+/// Maximum number of node groups ([`Room`]) in a summary.
 pub const ROOMS_MAX: usize = 16;
-/// Values of a label by which places are told apart: a label with more of them in one zone
-/// names nodes rather than kinds.
+/// Maximum number of distinct values of a label that is used to group nodes. A label with more values in one
+/// zone identifies individual nodes rather than kinds of node.
 pub const VALUES_MAX: usize = 8;
-/// Gateways that one names as lost, or as apart.
+/// Maximum number of gateways that a summary lists in `gone`, and in `apart`.
 pub const NAMED_MAX: usize = 256;
 
-/// What a node is in the traffic between zones.
+/// A node's role in communication between zones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 #[cbor(index_only)]
 pub enum Office {
-    /// A gateway no more.
+    /// A former gateway.
     #[n(0)]
     None,
-    /// Linked to the gateways of other zones.
+    /// A gateway, which has links to the gateways of other zones.
     #[n(1)]
     Gateway,
-    /// It also speaks for its zone: what it allots counts.
+    /// The gateway that leads its zone. Only its zone assignments are in effect.
     #[n(2)]
     Leader,
 }
 
-/// Places that are alike by their labels.
+/// The free capacity of a group of nodes with common labels.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
 pub struct Room {
-    /// What all of them have.
+    /// The labels that all nodes in the group have.
     #[n(0)]
     pub labels: Labels,
-    /// How many nodes.
+    /// Number of nodes in the group.
     #[n(1)]
     pub nodes: u32,
-    /// What one of them has free, at most.
+    /// The most free resources on any single node.
     #[n(2)]
     pub most: Resources,
-    /// What is free in all.
+    /// Total free resources of the group.
     #[n(3)]
     pub total: Resources,
 }
 
-/// A zone as one of its gateways sees it. It carries the gateway's certificate, as a node
-/// record does, so that another zone can judge it.
+/// A gateway's summary of its zone. Like a node record, it includes the author's certificate, so that other
+/// zones can verify it.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
 pub struct Summary {
-    /// The zone.
+    /// Name of the zone.
     #[n(0)]
     pub zone: String,
-    /// What its author is.
+    /// The author's role.
     #[n(1)]
     pub office: Office,
-    /// Higher each time that it took office, or was held for dead by other gateways.
+    /// A number that increases each time the author becomes a gateway or is declared down by other gateways.
     #[n(2)]
     pub generation: u64,
-    /// Where it can be reached.
+    /// The author's addresses.
     #[n(3)]
     pub addresses: Vec<String>,
-    /// Its certificate.
+    /// The author's encoded certificate.
     #[n(4)]
     pub certificate: ByteVec,
-    /// Nodes of the zone that it sees alive.
+    /// Number of nodes in the zone that the author considers alive.
     #[n(5)]
     pub members: u32,
-    /// Slots that its allotments hold, for readers of the version before: others count them
-    /// themselves.
+    /// Number of slots in the author's zone assignments. Only nodes of the previous version read it; newer
+    /// nodes count the slots themselves.
     #[n(6)]
     pub slots: u32,
-    /// Where there is room; a leader's alone.
+    /// Free capacity by node group. Only a leader sets it.
     #[n(7)]
     pub rooms: Vec<Room>,
-    /// Leaders of other zones whose word counts no more in this zone: they are lost, or
-    /// another one took their place.
+    /// Leaders of other zones whose records this zone ignores, because they are lost or were replaced.
     #[n(8)]
     pub gone: Vec<NodeId>,
-    /// Leaders of this very zone that it hears by other zones alone: it is split.
+    /// Other leaders of the same zone that the author sees only through other zones, which means that the
+    /// zone is split.
     #[n(9)]
     pub apart: Vec<NodeId>,
-    /// In which of its lives its author says this, counted as its node record does: what a
-    /// node said in a life before does not hold once it started anew. The version before
-    /// leaves it out.
+    /// The generation of the author's node record when it wrote the summary. A summary from before the
+    /// author's last restart is invalid. Nodes of the previous version omit this field.
     #[n(10)]
     pub life: Option<u64>,
 }
 
 impl Summary {
-    /// The bytes of a record's body.
+    /// Encodes the summary as a record body.
     pub fn encode(&self) -> Vec<u8> {
         wire::encode(self)
     }
 
-    /// Reads a record's body and checks its bounds.
+    /// Decodes a record body and validates its limits.
     pub fn decode(body: &[u8]) -> Result<Self, WireError> {
-        let summary: Self = wire::decode_open("a zone's summary", body, limit::RECORD_BYTES_MAX)?;
-        let malformed = |why: &str| WireError::Malformed { what: "a zone's summary", why: why.to_owned() };
+        let summary: Self = wire::decode_open("a zone summary", body, limit::RECORD_BYTES_MAX)?;
+        let malformed = |why: &str| WireError::Malformed { what: "a zone summary", why: why.to_owned() };
         if summary.zone.is_empty() || summary.zone.len() > limit::NAME_BYTES_MAX {
-            return Err(malformed("a zone without a name, or with one that is too long"));
+            return Err(malformed("the zone name is empty or too long"));
         }
         if summary.addresses.len() > limit::ADDRESSES_MAX {
             return Err(malformed("too many addresses"));
         }
         if summary.rooms.len() > ROOMS_MAX {
-            return Err(malformed("too many kinds of place"));
+            return Err(malformed("too many node groups"));
         }
         if summary.gone.len() > NAMED_MAX || summary.apart.len() > NAMED_MAX {
-            return Err(malformed("too many gateways that are named"));
+            return Err(malformed("too many listed gateways"));
         }
         Ok(summary)
     }
 
-    /// Whether it says the same as another one but for figures: members, slots and room. The
-    /// rest is what others must know at once.
+    /// Returns whether `self` and `other` are equal except for their statistics: members, slots and capacity.
+    /// A change in any other field must be published immediately.
     pub fn differs_in_figures_alone(&self, other: &Self) -> bool {
         let Self { members: _, slots: _, rooms: _, zone, office, generation, .. } = self;
         let Self { addresses, certificate, gone, apart, life, .. } = self;
@@ -127,7 +125,7 @@ impl Summary {
             && (gone, apart, life) == (&other.gone, &other.apart, &other.life)
     }
 
-    /// The addresses that are well-formed.
+    /// Returns the addresses that parse as socket addresses.
     pub fn socket_addresses(&self) -> Vec<SocketAddr> {
         self.addresses.iter().filter_map(|a| a.parse().ok()).collect()
     }

@@ -1,24 +1,25 @@
-//! How a node announces that its release has rosters.
+//! The flag with which a node announces that its version supports rosters.
 
-use crate::common::joined;
+use crate::common::concat_cbor_maps;
 use minicbor::{Decode, Encode};
 use orbweave_model::{limit, wire};
 
-/// A key in node records and summaries. Its author takes part in elections and incremental copies.
+/// An extra field in node records and summaries. It indicates that the author takes part in voter elections
+/// and incremental copies.
 #[derive(Encode, Decode)]
 #[cbor(map)]
-struct Support {
+struct RosterSupport {
     #[n(13)]
-    has_rosters: Option<bool>,
+    supports_rosters: Option<bool>,
 }
 
-/// Adds that key to the body of a node record or summary.
-pub(crate) fn with_support(body: &[u8]) -> Vec<u8> {
-    joined(body, &wire::encode(&Support { has_rosters: Some(true) }))
+/// Adds the roster support flag to the body of a node record or summary.
+pub(crate) fn with_roster_support(body: &[u8]) -> Vec<u8> {
+    concat_cbor_maps(body, &wire::encode(&RosterSupport { supports_rosters: Some(true) }))
 }
 
-/// Whether such a body has it.
-pub(crate) fn has_support(body: &[u8]) -> bool {
-    let support = wire::decode_open::<Support>("a record", body, limit::RECORD_BYTES_MAX);
-    support.is_ok_and(|support| support.has_rosters == Some(true))
+/// Returns whether the body of a node record or summary has the roster support flag.
+pub(crate) fn has_roster_support(body: &[u8]) -> bool {
+    let support = wire::decode_open::<RosterSupport>("a record", body, limit::RECORD_BYTES_MAX);
+    support.is_ok_and(|support| support.supports_rosters == Some(true))
 }

@@ -1,58 +1,59 @@
-//! Votes on exclusive work, as voters write them down.
+//! Vote records, in which voters persist the leases that they grant for exclusive work.
 
 use crate::exclusive::{Change, Successors};
 use minicbor::{Decode, Encode};
 use orbweave_model::wire::{self, WireError};
 use orbweave_model::{NodeId, limit};
 
-/// To whom a slot is lent, as the voter writes it down.
+/// A voter's persistent record of a lease that it granted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
 pub struct Vote {
     /// The slot.
     #[n(0)]
     pub slot: u32,
-    /// Higher with each node that has it.
+    /// The lease's ballot, which increases with each new holder.
     #[n(1)]
     pub ballot: u64,
-    /// The node.
+    /// The node that holds the lease.
     #[n(2)]
     pub holder: NodeId,
 }
 
-/// The body of a vote record: all slots of one workload that a voter lent.
+/// The body of a vote record: all leases that a voter has granted for one workload.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Encode, Decode)]
 #[cbor(map)]
 pub struct Votes {
-    /// By slot.
+    /// The granted leases, by slot.
     #[n(0)]
     pub votes: Vec<Vote>,
-    /// The change of voters by which its author came to lend; none where it is one of the first.
+    /// The change that created the author's voter set, or `None` for the initial set.
     #[n(1)]
     pub change: Option<Change>,
-    /// Who lends after its author and others, with whom it lends nothing more: the last changes.
+    /// The most recent voter changes that the author has sealed. For each, the author grants no more leases
+    /// as a member of the preceding set.
     #[n(2)]
     pub seals: Option<Vec<Successors>>,
 }
 
 impl Votes {
-    /// Whether its author said that these lend after it.
+    /// Returns whether the author has sealed its voter set in favour of `next`.
     pub fn has_sealed(&self, next: &Successors) -> bool {
         self.seals.iter().flatten().any(|seal| seal == next)
     }
 
-    /// The vote on a slot.
-    pub(crate) fn on(&self, slot: u32) -> Option<Vote> {
+    /// Returns the vote for `slot`.
+    pub(crate) fn for_slot(&self, slot: u32) -> Option<Vote> {
         self.votes.iter().copied().find(|vote| vote.slot == slot)
     }
 
-    /// The bytes of a record's body.
+    /// Encodes the votes as a record body.
     pub fn encode(&self) -> Vec<u8> {
         wire::encode(self)
     }
 
-    /// Reads a record's body.
+    /// Decodes a record body.
     pub fn decode(body: &[u8]) -> Result<Self, WireError> {
-        wire::decode_open("votes", body, limit::RECORD_BYTES_MAX)
+        wire::decode_open("a vote record", body, limit::RECORD_BYTES_MAX)
     }
 }

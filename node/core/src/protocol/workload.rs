@@ -1,4 +1,4 @@
-//! The desired state of a workload, as its operator signed it.
+//! The desired state of a workload, as signed by its operator.
 
 mod options;
 
@@ -15,21 +15,21 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Environment variables of one workload.
+/// Maximum number of environment variables of a workload.
 pub const ENV_MAX: usize = 256;
-/// The path of a health check.
+/// Maximum length of a health check path, in bytes.
 pub const HEALTH_BYTES_MAX: usize = 1_024;
-/// The longest that one call or request may be given.
+/// Maximum timeout that can be set for a call or request.
 pub const CALL_TIME_MAX: Duration = Duration::from_secs(24 * 3600);
 
-/// Steps that are remembered of how a workload grew.
+/// Maximum number of [`Growth`] steps that a specification records.
 pub const GROWTH_MAX: usize = 16;
-/// Imports of one component that other workloads answer.
+/// Maximum number of a component's imports that other workloads serve.
 pub const LINKS_MAX: usize = 32;
-/// The name of one such import.
+/// Maximum length of the name of a linked import, in bytes.
 pub const IMPORT_BYTES_MAX: usize = 256;
 
-/// Where requests for a workload come in.
+/// The HTTP route of a workload.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Encode, Decode, Serialize, Deserialize)]
 #[cbor(map)]
 #[serde(rename_all = "camelCase")]
@@ -37,184 +37,184 @@ pub struct Route {
     /// The host name, in lower case and without a port.
     #[n(0)]
     pub host: Option<String>,
-    /// The beginning of the path.
+    /// The path prefix.
     #[n(1)]
     pub path: Option<String>,
-    /// Whether a request may be sent again when its replica dies.
+    /// Whether a request may be retried if its replica fails.
     #[n(2)]
     pub idempotent: bool,
-    /// The time that a request has, retries included, in milliseconds.
+    /// Total timeout of a request, including retries, in milliseconds.
     #[n(3)]
     pub deadline_ms: u64,
 }
 
-/// Desired state of a workload. Deletion is a generation too, so that a node
-/// that slept through it learns of it.
+/// The desired state of a workload. A deletion is also a generation, so that a node that was offline at the
+/// time still learns of it.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
 pub struct WorkloadSpec {
-    /// Counts up with each change.
+    /// Version of the specification, incremented with each change.
     #[n(0)]
     pub generation: u64,
-    /// Whether the workload shall be gone.
+    /// Whether the workload is deleted.
     #[n(1)]
     pub deleted: bool,
-    /// The signed release in its envelope; empty where `deleted`.
+    /// The release's signed envelope. Empty if `deleted` is set.
     #[cbor(n(2), with = "minicbor::bytes")]
     pub release: Vec<u8>,
-    /// How many slots there are.
+    /// Number of replicas, and thus of slots.
     #[n(3)]
     pub replicas: u32,
-    /// Conditions over the labels of a node.
+    /// Selector that a node's labels must match.
     #[n(4)]
     pub requires: Selector,
-    /// What one replica takes.
+    /// Resources required by one replica.
     #[n(5)]
     pub need: Resources,
     /// Environment variables of the guest.
     #[n(6)]
     pub env: BTreeMap<String, String>,
-    /// Where requests come in, if any do.
+    /// The HTTP route, if the workload has one.
     #[n(7)]
     pub route: Option<Route>,
-    /// The longest that one call may take, in milliseconds.
+    /// Maximum duration of one call, in milliseconds.
     #[n(8)]
     pub call_time_ms: u64,
-    /// Calls at once in one replica.
+    /// Maximum number of concurrent calls per replica.
     #[n(9)]
     pub concurrency: u32,
-    /// The node where the component was handed in: a provider to begin with.
+    /// The node to which the component was submitted, and from which it can be fetched initially.
     #[n(10)]
     pub origin: Option<NodeId>,
-    /// Which of several holders keeps a slot after a partition.
+    /// The policy that decides which of several holders keeps a slot after a partition.
     #[n(11)]
     pub reconcile: Option<Reconcile>,
-    /// Wishes and rules about where replicas are; none where none were made.
+    /// Placement preferences and constraints, if any.
     #[n(12)]
     pub policy: Option<Policy>,
-    /// How a new revision takes the place of the one before; all slots at once without it.
+    /// How a new revision replaces the previous one. If `None`, all slots are updated at the same time.
     #[n(13)]
     pub rollout: Option<Rollout>,
-    /// The path that must answer before an instance counts as running.
+    /// Path of the health check, which must succeed before an instance counts as running.
     #[n(14)]
     pub health: Option<String>,
-    /// Whose it is; see [`WorkloadSpec::namespace`].
+    /// The workload's namespace; see [`WorkloadSpec::namespace`].
     #[n(15)]
     pub namespace: Option<Namespace>,
-    /// How it grew, the first step first: which of its replicas a quota covers follows from
-    /// that. Empty in what was written by a program of before quotas.
+    /// The history of increases in the replica count, oldest first. It determines which replicas fit in a
+    /// quota. Absent in specifications written by versions without quotas.
     #[n(16)]
     pub growth: Option<Vec<Growth>>,
-    /// What answers the component's imports beside the host.
+    /// Imports of the component that are served by other workloads rather than by the host.
     #[n(17)]
     pub links: Option<Vec<Link>>,
-    /// The application that it is part of.
+    /// The application that the workload belongs to.
     #[n(18)]
     pub part_of: Option<PartOf>,
-    /// What it promises while the mesh is in pieces; the default where it says nothing.
+    /// The workload's behaviour during a partition, or `None` for the default.
     #[n(19)]
     pub partition: Option<Contract>,
-    /// Who lends its slots, where each runs on one node at a time.
+    /// The voters and lease duration, if each slot must run on at most one node at a time.
     #[n(20)]
     pub exclusive: Option<Exclusive>,
 }
 
-/// An import of a component that another workload answers.
+/// An import of a component that is served by another workload.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
 pub struct Link {
     /// The interface as the component names it, such as `shop:prices/lookup@1.0.0`.
     #[n(0)]
     pub import: String,
-    /// Who answers.
+    /// The workload that serves the import.
     #[n(1)]
     pub workload: WorkloadName,
 }
 
-/// In which change of an application a workload last changed: what changed together goes
-/// back together.
+/// The application, and the generation of it, in which a workload last changed. Workloads that changed
+/// together are rolled back together.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
 pub struct PartOf {
     /// The application.
     #[n(0)]
     pub application: WorkloadName,
-    /// Counts up with each change of any of its workloads, and with each new try: what is
-    /// handed in under the same number is held back by what failed under it.
+    /// The application's generation, incremented with each change to any of its workloads and with each
+    /// retry. A failure holds back all workloads that are submitted under the same generation.
     #[n(1)]
     pub generation: u64,
 }
 
-/// Since when a workload wants so many replicas.
+/// A step in the growth of a workload: a replica count, and the time at which it was requested.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 #[cbor(array)]
 pub struct Growth {
-    /// When it was said.
+    /// Time at which the replica count was requested.
     #[n(0)]
     pub since: Wall,
-    /// Replicas in all.
+    /// Total number of replicas.
     #[n(1)]
     pub replicas: u32,
 }
 
-/// How a new revision takes the place of the one before: a few slots at a time, each of
-/// which must have run for a while before the next one begins.
+/// The settings of a rollout, in which a new revision replaces the previous one a few slots at a time. Each
+/// slot must run for the settle time before the next one is updated.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
 pub struct Rollout {
-    /// Slots that may be without a settled instance at once; at least one.
+    /// Maximum number of slots that may lack a settled instance at the same time. At least 1.
     #[n(0)]
     pub max_unavailable: u32,
     /// How long an instance must run to count as settled, in milliseconds.
     #[n(1)]
     pub settle_ms: u64,
-    /// No further slot begins.
+    /// Whether the rollout is paused, so that no further slot is updated.
     #[n(2)]
     pub paused: bool,
-    /// What ran before, and runs again where the new revision does not come up.
+    /// The previous revision, which is restored if the new one fails to start.
     #[n(3)]
     pub previous: Option<Revision>,
-    /// Counts up where people try once more what was taken back.
+    /// A counter that is incremented when a user retries a revision that was rolled back.
     #[n(4)]
     pub attempt: Option<u64>,
-    /// What runs had settled in all slots before this generation, which changes something else:
-    /// slots that are new begin with it.
+    /// Whether the revision had already settled in all slots before this generation, which changes only other
+    /// settings. If so, new slots start with it directly.
     #[n(5)]
     pub proven: Option<bool>,
 }
 
-/// All that a running instance depends on.
+/// A revision: the release and all settings that a running instance depends on.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
 pub struct Revision {
-    /// The generation that brought it.
+    /// The generation that introduced the revision.
     #[n(0)]
     pub generation: u64,
-    /// The signed release in its envelope.
+    /// The release's signed envelope.
     #[cbor(n(1), with = "minicbor::bytes")]
     pub release: Vec<u8>,
-    /// What one replica takes.
+    /// Resources required by one replica.
     #[n(2)]
     pub need: Resources,
     /// Environment variables of the guest.
     #[n(3)]
     pub env: BTreeMap<String, String>,
-    /// The longest that one call may take, in milliseconds.
+    /// Maximum duration of one call, in milliseconds.
     #[n(4)]
     pub call_time_ms: u64,
-    /// Calls at once in one replica.
+    /// Maximum number of concurrent calls per replica.
     #[n(5)]
     pub concurrency: u32,
-    /// The path that must answer before an instance counts as running.
+    /// Path of the health check, which must succeed before an instance counts as running.
     #[n(6)]
     pub health: Option<String>,
-    /// What answers the component's imports beside the host.
+    /// Imports of the component that are served by other workloads rather than by the host.
     #[n(7)]
     pub links: Option<Vec<Link>>,
 }
 
 impl Revision {
-    fn check(&self) -> Result<(), SpecError> {
+    fn validate(&self) -> Result<(), SpecError> {
         let time_max = CALL_TIME_MAX.as_millis() as u64;
         let health = self.health.as_ref().map_or(0, String::len);
         let links = self.links.as_deref().unwrap_or_default();
@@ -222,21 +222,21 @@ impl Revision {
         let bounds = [
             (
                 self.release.len() > limit::RELEASE_BYTES_MAX,
-                "bytes of the release",
+                "bytes in the release",
                 limit::RELEASE_BYTES_MAX as u64,
             ),
             (self.env.len() > ENV_MAX, "environment variables", ENV_MAX as u64),
-            (self.call_time_ms > time_max, "milliseconds of a call", time_max),
-            (health > HEALTH_BYTES_MAX, "bytes of a health check's path", HEALTH_BYTES_MAX as u64),
+            (self.call_time_ms > time_max, "ms of call timeout", time_max),
+            (health > HEALTH_BYTES_MAX, "bytes in the health check path", HEALTH_BYTES_MAX as u64),
             (links.len() > LINKS_MAX, "links", LINKS_MAX as u64),
-            (import > IMPORT_BYTES_MAX, "bytes of an import's name", IMPORT_BYTES_MAX as u64),
+            (import > IMPORT_BYTES_MAX, "bytes in an import name", IMPORT_BYTES_MAX as u64),
         ];
-        let beyond = bounds.into_iter().find(|(beyond, ..)| *beyond);
-        beyond.map_or(Ok(()), |(_, what, max)| Err(SpecError::Bound(what, max)))
+        let exceeded = bounds.into_iter().find(|(exceeded, ..)| *exceeded);
+        exceeded.map_or(Ok(()), |(_, what, max)| Err(SpecError::Bound(what, max)))
     }
 
-    /// A hash of all of it but the generation: while it stays the same, a new generation
-    /// leaves instances alone.
+    /// Returns a hash of all fields except the generation. A new generation with the same hash does not
+    /// restart instances.
     pub fn run_key(&self) -> Hash {
         let run = (&self.release, &self.env, self.need, self.call_time_ms, self.concurrency);
         match (&self.health, &self.links) {
@@ -247,7 +247,7 @@ impl Revision {
     }
 }
 
-/// Of a workload without any.
+/// The empty policy, used for workloads that specify none.
 static NO_POLICY: Policy = Policy {
     prefers: Vec::new(),
     spread: Vec::new(),
@@ -257,7 +257,7 @@ static NO_POLICY: Policy = Policy {
 };
 
 impl WorkloadSpec {
-    /// The specification that says that the workload shall be gone.
+    /// Returns a specification that deletes the workload.
     pub fn deletion(generation: u64) -> Self {
         Self {
             generation,
@@ -284,21 +284,21 @@ impl WorkloadSpec {
         }
     }
 
-    /// Whose it is.
+    /// Returns the workload's namespace, or the default namespace if none is set.
     pub fn namespace(&self) -> Namespace {
         self.namespace.clone().unwrap_or_default()
     }
 
-    /// Takes its turn in the quota of its namespace: keeps that of `before`, the
-    /// specification that held so far, and when that was said, as far as it asks for no
-    /// more than that did; what it asks for beyond, it asks for `now`.
+    /// Updates the growth history, which determines the workload's priority in its namespace's quota.
+    /// `before` is the previous specification and the time at which it was submitted. Demand up to that of
+    /// `before` keeps its original time, and additional demand is dated `now`.
     pub fn grow_from(&mut self, before: Option<(&WorkloadSpec, Wall)>, now: Wall) {
-        // No quota bounds power: whoever needs more of it takes nothing that others wait for.
+        // Quotas do not limit power, so needing more of it takes nothing from other workloads.
         let need = Resources { power_milliwatt: None, ..self.need };
         let same = |(before, _): &(&WorkloadSpec, Wall)| {
             !before.deleted && before.namespace() == self.namespace() && before.need.fits(&need)
         };
-        let mut steps = before.filter(same).map_or(Vec::new(), |(before, at)| before.steps(at));
+        let mut steps = before.filter(same).map_or(Vec::new(), |(before, at)| before.growth_steps(at));
         for step in &mut steps {
             step.replicas = step.replicas.min(self.replicas);
         }
@@ -306,7 +306,7 @@ impl WorkloadSpec {
         steps.retain(|step| step.replicas > 0);
         if steps.last().map_or(0, |step| step.replicas) < self.replicas {
             if steps.len() == GROWTH_MAX {
-                // Asking often gains nothing: the two last steps have the turn of the later one.
+                // Merge the last two steps under the later time, so that frequent changes gain no priority.
                 steps.pop();
             }
             steps.push(Growth { since: now, replicas: self.replicas });
@@ -314,15 +314,15 @@ impl WorkloadSpec {
         self.growth = (!self.deleted).then_some(steps);
     }
 
-    /// How it grew. `said` is when this specification was.
-    pub(crate) fn steps(&self, said: Wall) -> Vec<Growth> {
+    /// Returns the growth history. `submitted_at`, the time of this specification, is used if it has none.
+    pub(crate) fn growth_steps(&self, submitted_at: Wall) -> Vec<Growth> {
         match &self.growth {
             Some(steps) => steps.clone(),
-            None => vec![Growth { since: said, replicas: self.replicas }],
+            None => vec![Growth { since: submitted_at, replicas: self.replicas }],
         }
     }
 
-    /// What its instances depend on.
+    /// Returns the revision: the settings that the workload's instances depend on.
     pub fn revision(&self) -> Revision {
         Revision {
             generation: self.generation,
@@ -336,23 +336,23 @@ impl WorkloadSpec {
         }
     }
 
-    /// Whether there is one replica on each node that can take it; `replicas` is then as many
-    /// as there may be nodes in a zone, and each zone has slots of its own.
+    /// Returns whether the workload runs one replica on every eligible node. In that case, `replicas` is the
+    /// maximum number of nodes in a zone, and each zone has its own slots.
     pub fn is_on_each_node(&self) -> bool {
         self.policy().is_on_each_node()
     }
 
-    /// Wishes and rules about where replicas are.
+    /// Returns the placement preferences and constraints.
     pub fn policy(&self) -> &Policy {
         self.policy.as_ref().unwrap_or(&NO_POLICY)
     }
 
-    /// The bytes of a record's body.
+    /// Encodes the specification as a record body.
     pub fn encode(&self) -> Vec<u8> {
         wire::encode(self)
     }
 
-    /// Reads a record's body and checks every bound.
+    /// Decodes a record body and validates all limits.
     pub fn decode(body: &[u8]) -> Result<Self, SpecError> {
         let spec: Self = wire::decode_open("a workload", body, limit::RECORD_BYTES_MAX)?;
         if spec.replicas > limit::REPLICAS_MAX {
@@ -360,52 +360,58 @@ impl WorkloadSpec {
         }
         let time_max = CALL_TIME_MAX.as_millis() as u64;
         if spec.route.as_ref().is_some_and(|r| r.deadline_ms > time_max) {
-            return Err(SpecError::Bound("milliseconds of a call", time_max));
+            return Err(SpecError::Bound("ms of call timeout", time_max));
         }
         let steps = spec.growth.as_deref().unwrap_or_default();
         let grows = steps.is_sorted_by(|a, b| a.since <= b.since && a.replicas < b.replicas);
         let all = steps.last().is_none_or(|last| last.replicas == spec.replicas);
         if steps.len() > GROWTH_MAX || !grows || !all {
-            return Err(SpecError::Bound("steps of growth up to what is wanted", GROWTH_MAX as u64));
+            return Err(SpecError::Bound(
+                "growth steps (or steps that do not increase up to the replica count)",
+                GROWTH_MAX as u64,
+            ));
         }
         let previous = spec.rollout.as_ref().and_then(|rollout| rollout.previous.as_ref());
-        spec.revision().check()?;
-        previous.map_or(Ok(()), Revision::check)?;
+        spec.revision().validate()?;
+        previous.map_or(Ok(()), Revision::validate)?;
         if let Some(rollout) = &spec.rollout {
             if rollout.max_unavailable == 0 {
-                return Err(SpecError::Bound("or no slot at all at a time", u64::from(limit::REPLICAS_MAX)));
+                return Err(SpecError::Bound(
+                    "unavailable slots in a rollout (or none)",
+                    u64::from(limit::REPLICAS_MAX),
+                ));
             }
             if rollout.settle_ms > time_max {
-                return Err(SpecError::Bound("milliseconds until an instance has settled", time_max));
+                return Err(SpecError::Bound("ms of settle time", time_max));
             }
         }
         let contract = spec.partition.unwrap_or_default();
-        let exclusive = spec.exclusive.as_ref().and_then(|exclusive| exclusive.beyond(spec.replicas));
+        let exclusive = spec.exclusive.as_ref().and_then(|exclusive| exclusive.exceeded_limit(spec.replicas));
         match spec.policy().beyond().or_else(|| contract.beyond()).or(exclusive) {
             Some((what, max)) => Err(SpecError::Bound(what, max)),
             None => Ok(spec),
         }
     }
 
-    /// A hash of all that a running instance depends on: while it stays the same,
-    /// a new generation leaves instances alone.
+    /// Returns a hash of all settings that a running instance depends on. A new generation with the same hash
+    /// does not restart instances.
     pub fn run_key(&self) -> Hash {
         self.revision().run_key()
     }
 }
 
-/// What one replica takes: at least a place.
+/// Returns the resources that one replica uses, counting at least one instance.
 pub(crate) fn per_replica(need: &Resources) -> Resources {
     Resources { instances: need.instances.max(1), ..*need }
 }
 
-/// Why a body is no workload. Nothing was changed.
+/// The reason why a record body is not a valid workload specification. No state was changed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SpecError {
-    /// Not understood.
+    /// The body could not be decoded.
     #[error(transparent)]
     Wire(#[from] WireError),
-    /// A number above its bound.
+    /// A value exceeds its limit. Contains a description of the value, and the limit.
     #[error("more than {1} {0}")]
     Bound(&'static str, u64),
 }
@@ -419,14 +425,13 @@ mod tests {
         WorkloadSpec { deleted: false, replicas, need, ..WorkloadSpec::deletion(1) }
     }
 
-    /// The steps after these specifications were handed in one after the other, a second
-    /// apart.
-    fn grown(specs: impl IntoIterator<Item = WorkloadSpec>) -> Vec<(u64, u32)> {
+    /// Returns the growth steps after `specs` were submitted in order, one second apart.
+    fn growth_after(specs: impl IntoIterator<Item = WorkloadSpec>) -> Vec<(u64, u32)> {
         let mut last: Option<(WorkloadSpec, Wall)> = None;
         for (second, mut spec) in specs.into_iter().enumerate() {
             let now = Wall(second as u64 * 1_000);
             spec.grow_from(last.as_ref().map(|(spec, at)| (spec, *at)), now);
-            WorkloadSpec::decode(&spec.encode()).expect("what is said can be read");
+            WorkloadSpec::decode(&spec.encode()).expect("an encoded specification can be decoded");
             last = Some((spec, now));
         }
         let steps = last.and_then(|(spec, _)| spec.growth).unwrap_or_default();
@@ -434,23 +439,23 @@ mod tests {
     }
 
     #[test]
-    fn a_workload_keeps_its_turn_for_what_it_had_and_asks_anew_for_more() {
+    fn a_workload_keeps_its_quota_priority_only_for_existing_demand() {
         let with = |replicas| spec(replicas, 100);
-        assert_eq!(grown([with(3), with(3), with(5)]), [(0, 3), (2_000, 5)]);
-        assert_eq!(grown([with(5), with(2), with(5)]), [(0, 2), (2_000, 5)]);
-        assert_eq!(grown([with(2), with(4), with(6), with(4)]), [(0, 2), (1_000, 4)]);
-        assert_eq!(grown([with(3), spec(3, 50)]), [(0, 3)], "less is no new demand");
-        assert_eq!(grown([with(3), spec(3, 200)]), [(1_000, 3)], "more of each is a new one");
+        assert_eq!(growth_after([with(3), with(3), with(5)]), [(0, 3), (2_000, 5)]);
+        assert_eq!(growth_after([with(5), with(2), with(5)]), [(0, 2), (2_000, 5)]);
+        assert_eq!(growth_after([with(2), with(4), with(6), with(4)]), [(0, 2), (1_000, 4)]);
+        assert_eq!(growth_after([with(3), spec(3, 50)]), [(0, 3)], "smaller replicas are not new demand");
+        assert_eq!(growth_after([with(3), spec(3, 200)]), [(1_000, 3)], "larger replicas are new demand");
         let draws = |milliwatt| {
             let need = Resources { power_milliwatt: Some(milliwatt), ..with(3).need };
             WorkloadSpec { need, ..with(3) }
         };
-        assert_eq!(grown([draws(1), draws(2)]), [(0, 3)], "no quota bounds power");
-        assert_eq!(grown([with(3), WorkloadSpec::deletion(2), with(3)]), [(2_000, 3)]);
+        assert_eq!(growth_after([draws(1), draws(2)]), [(0, 3)], "quotas do not limit power");
+        assert_eq!(growth_after([with(3), WorkloadSpec::deletion(2), with(3)]), [(2_000, 3)]);
         let moved = WorkloadSpec { namespace: "other".parse().ok(), ..with(3) };
-        assert_eq!(grown([with(3), moved]), [(1_000, 3)], "another namespace, another turn");
-        assert_eq!(grown([with(0)]), []);
-        let many = grown((1..=40).map(with));
+        assert_eq!(growth_after([with(3), moved]), [(1_000, 3)], "a change of namespace resets the priority");
+        assert_eq!(growth_after([with(0)]), []);
+        let many = growth_after((1..=40).map(with));
         assert_eq!((many.len(), many[0], many[GROWTH_MAX - 1]), (GROWTH_MAX, (0, 1), (39_000, 40)));
     }
 }

@@ -1,6 +1,6 @@
-//! The reconcile queue: which workloads are evaluated, and when. A workload is evaluated when something changed
-//! that it depends on, and every workload within five minutes, in case a change was missed. So the work of a
-//! quiet second does not grow with the mesh.
+//! The reconcile queue, which schedules the evaluation of workloads. A workload is evaluated when one of its
+//! inputs changes, and at least every five minutes in case a change was missed. The work done while idle
+//! therefore does not grow with the mesh.
 
 use crate::catalogue::{Catalogue, Desired};
 use orbweave_model::{Mono, NodeId, WorkloadName};
@@ -9,23 +9,23 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Unbounded};
 use std::time::Duration;
 
-/// Between two shares of the sweep over all workloads.
-const SWEEP_EVERY: Duration = Duration::from_secs(10);
-/// Shares of one sweep.
-const SWEEP_SHARES: usize = 30;
-/// Between two evaluations of a large workload: many claims on it change together.
-const LARGE_EVERY: Duration = Duration::from_millis(100);
+/// Interval between two chunks of the periodic sweep over all workloads.
+const SWEEP_INTERVAL: Duration = Duration::from_secs(10);
+/// Number of chunks into which a sweep is divided.
+const SWEEP_CHUNKS: usize = 30;
+/// Minimum interval between two evaluations of a large workload, because many of its claims change together.
+const LARGE_WORKLOAD_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Workloads that are to be evaluated.
+/// The queue of workloads that need to be evaluated.
 #[derive(Debug)]
 pub(crate) struct ReconcileQueue {
     queued: BTreeSet<WorkloadName>,
-    /// When each large workload was evaluated last.
-    evaluated: BTreeMap<WorkloadName, Mono>,
-    /// Large workloads that are due later.
+    /// Time of the last evaluation of each large workload.
+    last_evaluated: BTreeMap<WorkloadName, Mono>,
+    /// Large workloads whose evaluation is postponed, with their due times.
     postponed: BTreeMap<WorkloadName, Mono>,
-    /// The last workload of the share before.
-    swept: Option<WorkloadName>,
+    /// The last workload of the previous sweep chunk.
+    sweep_cursor: Option<WorkloadName>,
     next_sweep: Mono,
 }
 
@@ -33,9 +33,9 @@ impl ReconcileQueue {
     pub fn new(now: Mono) -> Self {
         Self {
             queued: BTreeSet::new(),
-            evaluated: BTreeMap::new(),
+            last_evaluated: BTreeMap::new(),
             postponed: BTreeMap::new(),
-            swept: None,
+            sweep_cursor: None,
             next_sweep: now,
         }
     }
@@ -48,40 +48,41 @@ impl ReconcileQueue {
         self.queued.extend(names);
     }
 
-    /// Whether a member's claims count may have changed: all workloads that it claims are evaluated.
+    /// Enqueues all workloads that `node` claims. Called when the validity of its claims may have changed.
     pub fn enqueue_claims_of(&mut self, catalogue: &Catalogue, node: NodeId) {
         self.queued.extend(catalogue.claimed_by(node).iter().cloned());
     }
 
-    /// A node may have become a place for work: workloads with a replica on each node are evaluated.
+    /// Enqueues the workloads that run one replica per node. Called when a node may have become eligible for
+    /// work.
     pub fn enqueue_on_each_node(&mut self, catalogue: &Catalogue) {
         let is_on_each =
             |name: &&WorkloadName| catalogue.workloads().get(*name).is_some_and(Desired::is_on_each_node);
-        self.queued.extend(catalogue.ruled().iter().filter(is_on_each).cloned());
+        self.queued.extend(catalogue.constrained().iter().filter(is_on_each).cloned());
     }
 
-    /// Whether nothing is to be evaluated now, apart from what was postponed.
+    /// Returns whether the queue is empty, ignoring postponed workloads.
     pub fn is_empty(&self) -> bool {
         self.queued.is_empty()
     }
 
-    /// When the first postponed workload is due.
+    /// Returns the time at which the first postponed workload is due.
     pub fn next_due(&self) -> Option<Mono> {
         self.postponed.values().copied().min()
     }
 
-    /// Until when the evaluation of a workload is postponed.
+    /// Returns the time until which the evaluation of a workload is postponed.
     pub fn postponed_until(&self, name: &WorkloadName) -> Option<Mono> {
         self.postponed.get(name).copied()
     }
 
-    /// A workload has no specification any more.
+    /// Removes the state of a workload whose specification is gone.
     pub fn forget(&mut self, name: &WorkloadName) {
-        self.evaluated.remove(name);
+        self.last_evaluated.remove(name);
     }
 
-    /// Takes the workloads that are evaluated now, in order of their names. A large one waits until its last
-    /// evaluation is long enough ago.
+    /// Removes and returns the workloads to evaluate, sorted by name. A large workload that was evaluated too
+    /// recently is postponed.
     pub fn take_due(&mut self, now: Mono, catalogue: &Catalogue) -> Vec<WorkloadName> {
         for (name, _) in self.postponed.extract_if(.., |_, at| *at <= now) {
             self.queued.insert(name);
@@ -92,31 +93,31 @@ impl ReconcileQueue {
         let mut due = Vec::new();
         for name in std::mem::take(&mut self.queued) {
             if is_large(&name) {
-                let next = self.evaluated.get(&name).map_or(now, |last| *last + LARGE_EVERY);
+                let next = self.last_evaluated.get(&name).map_or(now, |last| *last + LARGE_WORKLOAD_INTERVAL);
                 if next > now {
                     self.postponed.insert(name, next);
                     continue;
                 }
-                self.evaluated.insert(name.clone(), now);
+                self.last_evaluated.insert(name.clone(), now);
             }
             due.push(name);
         }
         due
     }
 
-    /// Enqueues the next share of all workloads, if that is due.
+    /// Enqueues the next chunk of the periodic sweep, if it is due.
     pub fn sweep(&mut self, now: Mono, catalogue: &Catalogue) {
         if now < self.next_sweep {
             return;
         }
-        self.next_sweep = now + SWEEP_EVERY;
-        let share = catalogue.workloads().len().div_ceil(SWEEP_SHARES);
-        let after = self.swept.take();
+        self.next_sweep = now + SWEEP_INTERVAL;
+        let chunk_size = catalogue.workloads().len().div_ceil(SWEEP_CHUNKS);
+        let after = self.sweep_cursor.take();
         let from = after.as_ref().map_or(Unbounded, Excluded);
         let names = catalogue.workloads().range::<WorkloadName, _>((from, Unbounded)).map(|(name, _)| name);
-        let names: Vec<WorkloadName> = names.take(share).cloned().collect();
-        // After the last workload the next sweep begins.
-        self.swept = names.last().cloned();
+        let names: Vec<WorkloadName> = names.take(chunk_size).cloned().collect();
+        // After the last workload, the cursor resets and the next sweep starts.
+        self.sweep_cursor = names.last().cloned();
         self.queued.extend(names);
     }
 }

@@ -1,19 +1,19 @@
-//! The reconcile queue alone.
+//! Unit tests of the reconcile queue.
 
 use super::ReconcileQueue;
 use crate::catalogue::Catalogue;
-use crate::testing::{BEGIN, Papers};
+use crate::testing::{START_TIME, TestMesh};
 use orbweave_model::WorkloadName;
 use orbweave_trust::RollbackGuard;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// Workloads of these names and sizes.
+/// Returns a catalogue of workloads with the given names and replica counts.
 fn catalogue(workloads: &[(&WorkloadName, u32)]) -> Catalogue {
-    let (papers, mut catalogue) = (Papers::new(), Catalogue::new(RollbackGuard::new()));
+    let (papers, mut catalogue) = (TestMesh::new(), Catalogue::new(RollbackGuard::new()));
     let mut ctx = papers.context(1);
     for (name, replicas) in workloads {
-        papers.specify((&mut ctx, &mut catalogue), name, &papers.spec(*replicas), false);
+        papers.submit_spec((&mut ctx, &mut catalogue), name, &papers.spec(*replicas), false);
     }
     catalogue
 }
@@ -22,13 +22,13 @@ fn catalogue(workloads: &[(&WorkloadName, u32)]) -> Catalogue {
 fn a_large_workload_is_evaluated_ten_times_a_second_at_most() {
     let (large, small): (WorkloadName, WorkloadName) = ("large".parse().unwrap(), "small".parse().unwrap());
     let catalogue = catalogue(&[(&large, 2_000), (&small, 1)]);
-    let mut queue = ReconcileQueue::new(BEGIN.mono);
+    let mut queue = ReconcileQueue::new(START_TIME.mono);
     let both = || [small.clone(), large.clone(), small.clone()];
     queue.enqueue_each(both());
-    assert_eq!(queue.take_due(BEGIN.mono, &catalogue), [large.clone(), small.clone()]);
+    assert_eq!(queue.take_due(START_TIME.mono, &catalogue), [large.clone(), small.clone()]);
     queue.enqueue_each(both());
-    assert_eq!(queue.take_due(BEGIN.mono, &catalogue), std::slice::from_ref(&small));
-    let later = BEGIN.mono + Duration::from_millis(100);
+    assert_eq!(queue.take_due(START_TIME.mono, &catalogue), std::slice::from_ref(&small));
+    let later = START_TIME.mono + Duration::from_millis(100);
     assert_eq!(
         (queue.is_empty(), queue.next_due(), queue.postponed_until(&large)),
         (true, Some(later), Some(later))
@@ -41,13 +41,13 @@ fn a_large_workload_is_evaluated_ten_times_a_second_at_most() {
 fn every_workload_is_evaluated_within_five_minutes_though_nothing_changed() {
     let names: Vec<WorkloadName> = (0..61).map(|n| format!("workload-{n}").parse().unwrap()).collect();
     let catalogue = catalogue(&names.iter().map(|name| (name, 1)).collect::<Vec<_>>());
-    let mut queue = ReconcileQueue::new(BEGIN.mono);
+    let mut queue = ReconcileQueue::new(START_TIME.mono);
     let mut evaluated = BTreeSet::new();
     for second in 0..300 {
-        let now = BEGIN.mono + Duration::from_secs(second);
+        let now = START_TIME.mono + Duration::from_secs(second);
         queue.sweep(now, &catalogue);
         let due = queue.take_due(now, &catalogue);
-        assert!(due.len() <= 3, "a share at a time");
+        assert!(due.len() <= 3, "one chunk at a time");
         evaluated.extend(due);
     }
     assert_eq!(evaluated, names.into_iter().collect());

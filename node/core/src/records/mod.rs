@@ -1,10 +1,10 @@
-//! The records of this node: of two about the same thing the one it keeps, and those that wait for their time, or
-//! for the disk. What it signs itself is staged, invisible to itself too, until that is durable. Whether an author
-//! may publish a record at all is for [rights](rights) to say.
+//! This node's records: the newest version of each, plus those that are dated in the future or waiting for
+//! the disk. A record that this node signs is staged, and invisible even to this node, until it is durable.
+//! The [authorisation](authorisation) module decides whether an author may publish a record.
 
-mod rights;
+mod authorisation;
 
-pub(crate) use rights::{RightsError, View};
+pub(crate) use authorisation::{RightsError, View};
 
 use crate::context::{AfterCommit, Context};
 use crate::io::{BatchId, Write};
@@ -16,53 +16,56 @@ use orbweave_state::store::{Merge, Store, is_corrected};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Records from the future that are kept until their time comes.
+/// Maximum number of future-dated records that are held back until their timestamp is reached.
 pub(crate) const HELD_BACK_MAX: usize = 1_024;
-/// Node records that expired and stay on the disk.
-pub(crate) const KEPT_MAX: usize = limit::MEMBERS_MAX;
-/// A record that is farther ahead is not kept: its author publishes it again.
+/// Maximum number of expired node records that are retained on disk.
+pub(crate) const RETAINED_EXPIRED_MAX: usize = limit::MEMBERS_MAX;
+/// Maximum time for which a record is held back. A record dated further ahead is dropped; its author will
+/// publish it again.
 const HELD_BACK_FOR_MAX: Duration = Duration::from_secs(3_600);
 
-/// What orders two records about the same thing.
-type Order = (Hlc, Hash);
+/// The sort key that orders two versions of a record.
+type VersionKey = (Hlc, Hash);
 
 pub(crate) struct Records {
-    /// Those that hold.
+    /// The records that are in effect.
     store: Store,
-    /// Those from the future.
+    /// Records that are dated in the future.
     held_back: BTreeMap<RecordId, Record>,
-    /// Those on their way to the disk, the newest about each thing.
-    pending: BTreeMap<RecordId, Order>,
-    /// Node records that expired and stayed on the disk.
-    kept: BTreeMap<RecordId, Record>,
-    /// Those of the next batch.
-    staged: Vec<Staged>,
-    /// Those of batches that are not durable yet.
-    batches: BTreeMap<BatchId, Vec<Staged>>,
+    /// The newest version of each record that is being written to disk.
+    pending: BTreeMap<RecordId, VersionKey>,
+    /// Expired node records that are retained on disk.
+    retained_expired: BTreeMap<RecordId, Record>,
+    /// Records to write with the next batch.
+    staged: Vec<StagedRecord>,
+    /// Records of submitted batches that are not durable yet.
+    batches: BTreeMap<BatchId, Vec<StagedRecord>>,
 }
 
-/// A record that waits for its batch to be durable.
+/// A record that is waiting for its batch to become durable.
 #[derive(Debug)]
-pub(crate) struct Staged {
+pub(crate) struct StagedRecord {
     pub record: Record,
-    pub after: Vec<AfterCommit>,
-    /// Whether others may hold something else, so that it is news though this node published it before.
+    pub after_commit: Vec<AfterCommit>,
+    /// Whether peers may hold a different version, so that the record must be propagated as an update even if
+    /// its body is unchanged.
     contradicts: bool,
-    /// What was held in its place when it was written, and from when on records were from the future.
-    over: (Option<Hash>, Wall),
+    /// Digest of the stored version when the record was staged, and the time above which records then counted
+    /// as future-dated.
+    staged_against: (Option<Hash>, Wall),
 }
 
-/// A record that holds now.
+/// The result of merging a record that took effect.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Merged {
-    /// Whether it says more than the one before it.
-    pub is_news: bool,
-    /// Whether there was none before it.
+pub(crate) struct MergeOutcome {
+    /// Whether the record changes the previous version, rather than only refreshing it.
+    pub is_update: bool,
+    /// Whether there was no previous version.
     pub is_first: bool,
 }
 
-/// Records are taken in this order, since the later kinds depend on the earlier.
-pub(crate) fn order(kind: RecordKind) -> u8 {
+/// Returns the position of a record kind in the order of processing. Later kinds depend on earlier ones.
+pub(crate) fn processing_order(kind: RecordKind) -> u8 {
     match kind {
         RecordKind::TRUST => 0,
         RecordKind::NODE => 1,
@@ -81,214 +84,225 @@ impl Records {
             store,
             held_back: BTreeMap::new(),
             pending: BTreeMap::new(),
-            kept: BTreeMap::new(),
+            retained_expired: BTreeMap::new(),
             staged: Vec::new(),
             batches: BTreeMap::new(),
         }
     }
 
-    /// The records that hold.
+    /// Returns the store of the records that are in effect.
     pub fn store(&self) -> &Store {
         &self.store
     }
 
-    /// How many records wait for their time.
-    pub fn held_back(&self) -> usize {
+    /// Returns the number of future-dated records that are held back.
+    pub fn held_back_count(&self) -> usize {
         self.held_back.len()
     }
 
-    /// How many expired records are on the disk.
-    pub fn kept(&self) -> usize {
-        self.kept.len()
+    /// Returns the number of expired records that are retained on disk.
+    pub fn retained_expired_count(&self) -> usize {
+        self.retained_expired.len()
     }
 
-    /// Whether a record is newer than the one that holds, than the one on its way to the disk, and than the one
-    /// that expired.
-    pub fn is_news(&self, ctx: &Context, record: &Record) -> bool {
-        let corrects = |held: Hlc| is_corrected(held, record.hlc(), ctx.stray());
-        let is_newer = |than: &Order| order_of(record) > *than || corrects(than.0);
+    /// Returns whether a record is newer than the stored version, the version being written to disk, and any
+    /// retained expired version.
+    pub fn is_newer_than_known(&self, ctx: &Context, record: &Record) -> bool {
+        let corrects = |held: Hlc| is_corrected(held, record.hlc(), ctx.max_possible_time());
+        let is_newer = |than: &VersionKey| version_key(record) > *than || corrects(than.0);
         self.store.get(record.id()).is_none_or(|held| record.supersedes(held) || corrects(held.hlc()))
             && self.pending.get(record.id()).is_none_or(is_newer)
-            && self.kept.get(record.id()).map(order_of).is_none_or(|kept| is_newer(&kept))
+            && self.retained_expired.get(record.id()).map(version_key).is_none_or(|kept| is_newer(&kept))
     }
 
-    /// Whether any of these is newer than a record.
+    /// Returns whether the stored version, the version being written to disk or a retained expired version is
+    /// newer than `record`.
     pub fn is_outdated(&self, ctx: &Context, record: &Record) -> bool {
-        let corrects = |held: Hlc| is_corrected(held, record.hlc(), ctx.stray());
-        let is_older = |than: &Order| order_of(record) < *than && !corrects(than.0);
+        let corrects = |held: Hlc| is_corrected(held, record.hlc(), ctx.max_possible_time());
+        let is_older = |than: &VersionKey| version_key(record) < *than && !corrects(than.0);
         self.store.get(record.id()).is_some_and(|held| held.supersedes(record) && !corrects(held.hlc()))
             || self.pending.get(record.id()).is_some_and(is_older)
-            || self.kept.get(record.id()).map(order_of).is_some_and(|kept| is_older(&kept))
+            || self.retained_expired.get(record.id()).map(version_key).is_some_and(|kept| is_older(&kept))
     }
 
-    /// Whether a record says more than that its author still says the same. A mere refresh has minutes to travel,
-    /// and travels by reconciliation alone.
-    fn says_more(&self, record: &Record) -> bool {
+    /// Returns whether a record changes the stored version, rather than only refreshing it. A refresh can
+    /// take minutes to propagate, so it spreads only by reconciliation.
+    fn changes_content(&self, record: &Record) -> bool {
         let Some(held) = self.store.get(record.id()) else { return true };
-        // The coordinates of a node change all the time.
+        // A node's coordinates change constantly, so they do not count as a change.
         let is_alike = || {
-            let bodies = (NodeBody::of(held), NodeBody::of(record));
-            matches!(bodies, (Ok(held), Ok(new)) if held.life == new.life && held.info.differs_in_place_alone(&new.info))
+            let bodies = (NodeBody::from_record(held), NodeBody::from_record(record));
+            matches!(bodies, (Ok(held), Ok(new)) if held.incarnation == new.incarnation && held.info.differs_in_place_alone(&new.info))
         };
         held.body() != record.body() && !(record.id().kind == RecordKind::NODE && is_alike())
     }
 
-    /// Keeps a record from the future until its time comes. Whether it is from the future.
+    /// Holds back a future-dated record until its timestamp is reached. Returns whether the record is
+    /// future-dated.
     pub fn hold_back(&mut self, ctx: &Context, record: &Record) -> bool {
         let ahead = Duration::from_millis(record.hlc().wall.0.saturating_sub(ctx.wall().0));
         if ahead <= limit::CLOCK_AHEAD_MAX || plant::on(Plant::HoldBackOff) {
             return false;
         }
-        let has_room = self.held_back.len() < HELD_BACK_MAX || self.held_back.contains_key(record.id());
+        let has_capacity = self.held_back.len() < HELD_BACK_MAX || self.held_back.contains_key(record.id());
         let is_newer = self.held_back.get(record.id()).is_none_or(|held| record.supersedes(held));
-        if has_room && is_newer && ahead <= HELD_BACK_FOR_MAX {
+        if has_capacity && is_newer && ahead <= HELD_BACK_FOR_MAX {
             self.held_back.insert(record.id().clone(), record.clone());
         }
         true
     }
 
-    /// Takes the records whose time has come.
+    /// Removes and returns the held-back records that are due.
     pub fn take_due(&mut self, ctx: &Context) -> Vec<Record> {
-        let horizon = ctx.horizon();
+        let horizon = ctx.max_plausible_time();
         let due = self.held_back.extract_if(.., |_, record| record.hlc().wall <= horizon);
         due.map(|(_, record)| record).collect()
     }
 
-    /// Takes a peer's record in, unless it has expired or something newer holds.
-    pub fn accept(&mut self, ctx: &mut Context, record: &Record) -> Option<Merged> {
-        // Reconciliation has one cutoff for both sides. Rumours have none: an expired record would circulate among
-        // nodes whose clocks differ.
+    /// Merges a record from a peer, unless it has expired or a newer version is stored.
+    pub fn accept(&mut self, ctx: &mut Context, record: &Record) -> Option<MergeOutcome> {
+        // Reconciliation uses one expiry cutoff for both sides, but digest gossip has none. Without this
+        // check, an expired record would circulate among nodes whose clocks differ.
         if ctx.may_expire() && self.store.expires(record).is_some_and(|end| end <= ctx.wall()) {
             return None;
         }
-        let merged = self.merge(ctx.stray(), record)?;
-        self.kept.remove(record.id());
+        let merged = self.merge(ctx.max_possible_time(), record)?;
+        self.retained_expired.remove(record.id());
         ctx.hlc.observe(record.hlc());
         write(ctx, record);
         Some(merged)
     }
 
-    fn merge(&mut self, horizon: Wall, record: &Record) -> Option<Merged> {
-        let merged =
-            Merged { is_news: self.says_more(record), is_first: self.store.get(record.id()).is_none() };
+    fn merge(&mut self, horizon: Wall, record: &Record) -> Option<MergeOutcome> {
+        let merged = MergeOutcome {
+            is_update: self.changes_content(record),
+            is_first: self.store.get(record.id()).is_none(),
+        };
         let result = self.store.merge_before(horizon, record.clone());
         matches!(result, Merge::Applied { .. }).then_some(merged)
     }
 
-    /// Takes a record of the disk in. Whether it holds.
+    /// Merges a record that was loaded from disk. Returns whether it took effect.
     pub fn restore(&mut self, record: &Record) -> bool {
         matches!(self.store.merge(record.clone()), Merge::Applied { .. })
     }
 
-    /// Writes a record with the next batch.
+    /// Stages a record to be written with the next batch.
     pub fn stage(&mut self, ctx: &mut Context, record: Record, after: Vec<AfterCommit>, contradicts: bool) {
         write(ctx, &record);
-        self.pending.insert(record.id().clone(), order_of(&record));
-        let over = (self.store.get(record.id()).map(Record::digest), ctx.horizon());
-        self.staged.push(Staged { record, after, contradicts, over });
+        self.pending.insert(record.id().clone(), version_key(&record));
+        let over = (self.store.get(record.id()).map(Record::digest), ctx.max_plausible_time());
+        self.staged.push(StagedRecord { record, after_commit: after, contradicts, staged_against: over });
     }
 
     pub fn has_staged(&self) -> bool {
         !self.staged.is_empty()
     }
 
-    /// Whether any record is on its way to the disk.
+    /// Returns whether any record is waiting to become durable.
     pub fn is_writing(&self) -> bool {
         self.has_staged() || !self.pending.is_empty()
     }
 
-    /// Whether a batch with records is not durable yet.
+    /// Returns whether any submitted batch of records is not durable yet.
     pub fn has_uncommitted(&self) -> bool {
         !self.batches.is_empty()
     }
 
-    /// All that is staged is written with this batch.
+    /// Assigns all staged records to `batch`.
     pub fn on_commit(&mut self, batch: BatchId) {
         if self.has_staged() {
             self.batches.insert(batch, std::mem::take(&mut self.staged));
         }
     }
 
-    /// The records of a batch that is durable now.
-    pub fn take_committed(&mut self, batch: BatchId) -> Option<Vec<Staged>> {
+    /// Removes and returns the records of a batch that has become durable.
+    pub fn take_committed(&mut self, batch: BatchId) -> Option<Vec<StagedRecord>> {
         self.batches.remove(&batch)
     }
 
-    /// A record is durable, and holds unless something newer does.
-    pub fn on_durable(&mut self, ctx: &Context, staged: &Staged) -> Option<Merged> {
-        let Staged { record, contradicts, over: (over, horizon), .. } = staged;
-        if self.pending.get(record.id()) == Some(&order_of(record)) {
+    /// Merges a staged record that has become durable. It takes effect unless a newer version is stored.
+    pub fn on_durable(&mut self, ctx: &Context, staged: &StagedRecord) -> Option<MergeOutcome> {
+        let StagedRecord { record, contradicts, staged_against: (over, horizon), .. } = staged;
+        if self.pending.get(record.id()) == Some(&version_key(record)) {
             self.pending.remove(record.id());
         }
-        // On the disk it took the place of what was held when it was written, by the time of then.
-        let is_as_then = self.store.get(record.id()).map(Record::digest) == *over;
-        let horizon = if is_as_then { ctx.horizon().min(*horizon) } else { ctx.horizon() };
+        // On disk, the record replaced the version that was stored when it was staged, according to the clock
+        // at that time.
+        let is_unchanged = self.store.get(record.id()).map(Record::digest) == *over;
+        let horizon =
+            if is_unchanged { ctx.max_plausible_time().min(*horizon) } else { ctx.max_plausible_time() };
         let merged = self.merge(horizon, record)?;
-        Some(Merged { is_news: merged.is_news || *contradicts, ..merged })
+        Some(MergeOutcome { is_update: merged.is_update || *contradicts, ..merged })
     }
 
-    /// Of the records about one thing that wait for a disk which takes no writes, only the last is kept: the
-    /// others would be outdated as soon as they are durable.
+    /// Drops pending records that a later pending version supersedes, while the disk rejects writes. They
+    /// would be outdated as soon as they became durable.
     pub fn forget_superseded(&mut self) {
         let pending = &self.pending;
         for staged in self.batches.values_mut() {
             staged.retain(|staged| {
                 let last = pending.get(staged.record.id());
-                let is_last = last.is_none_or(|last| *last == order_of(&staged.record));
-                is_last || staged.contradicts || !staged.after.is_empty()
+                let is_last = last.is_none_or(|last| *last == version_key(&staged.record));
+                is_last || staged.contradicts || !staged.after_commit.is_empty()
             });
         }
         self.batches.retain(|_, staged| !staged.is_empty());
     }
 
-    /// Takes the records that expired by now, but for those that are spared.
-    pub fn take_expired(&mut self, ctx: &Context, spared: impl Fn(&Record) -> bool) -> Vec<Record> {
-        self.store.expire(ctx.wall(), &ctx.me.into(), spared)
+    /// Removes and returns the expired records, except those for which `is_exempt` returns `true`.
+    pub fn take_expired(&mut self, ctx: &Context, is_exempt: impl Fn(&Record) -> bool) -> Vec<Record> {
+        self.store.expire(ctx.wall(), &ctx.me.into(), is_exempt)
     }
 
-    /// Removes an expired record from the disk. A node record stays there as long as a partition may last: after a
-    /// restart nothing else says where that node was.
+    /// Deletes an expired record from disk. A node record is retained for the maximum duration of a
+    /// partition, because after a restart it is the only source of that node's addresses.
     pub fn drop_expired(&mut self, ctx: &mut Context, record: &Record, partition_max: Duration) {
         let stays = record.id().kind == RecordKind::NODE
             && record.hlc().wall + partition_max > ctx.wall()
-            && self.kept.len() < KEPT_MAX;
+            && self.retained_expired.len() < RETAINED_EXPIRED_MAX;
         if stays {
-            self.kept.insert(record.id().clone(), record.clone());
+            self.retained_expired.insert(record.id().clone(), record.clone());
         } else {
             ctx.drop_record(record.id());
         }
     }
 
-    /// The clock was ahead: those of the records kept on the disk that have not expired by now hold again.
-    pub fn take_back_expired(&mut self, ctx: &Context) -> Vec<Record> {
+    /// Restores and returns the retained records that expired only because the clock was ahead.
+    pub fn restore_prematurely_expired(&mut self, ctx: &Context) -> Vec<Record> {
         let (store, wall) = (&self.store, ctx.wall());
-        let holds = |record: &Record| store.expires(record).is_none_or(|end| end > wall);
-        let again: Vec<Record> =
-            self.kept.extract_if(.., |_, record| holds(record)).map(|(_, record)| record).collect();
-        again.into_iter().filter(|record| self.restore(record)).collect()
+        let is_unexpired = |record: &Record| store.expires(record).is_none_or(|end| end > wall);
+        let restored: Vec<Record> = self
+            .retained_expired
+            .extract_if(.., |_, record| is_unexpired(record))
+            .map(|(_, record)| record)
+            .collect();
+        restored.into_iter().filter(|record| self.restore(record)).collect()
     }
 
-    /// The time of the last record up to `horizon`, those on their way to the disk included.
-    pub fn last_before(&self, horizon: Wall) -> Option<Hlc> {
+    /// Returns the latest timestamp of any record up to `horizon`, including records that are being written
+    /// to disk.
+    pub fn latest_timestamp_before(&self, horizon: Wall) -> Option<Hlc> {
         let all = self.store.iter().map(Record::hlc).chain(self.pending.values().map(|(hlc, _)| *hlc));
         all.filter(|hlc| hlc.wall <= horizon).max()
     }
 
-    /// A key was revoked: none of its records is taken any more. Those that held are returned.
-    pub fn bar(&mut self, ctx: &mut Context, key: PublicKey) -> Vec<RecordId> {
-        for (id, _) in self.kept.extract_if(.., |id, _| id.author == key) {
+    /// Removes all records of a revoked key and rejects further ones. Returns the IDs of the removed records
+    /// that were in effect.
+    pub fn ban_author(&mut self, ctx: &mut Context, key: PublicKey) -> Vec<RecordId> {
+        for (id, _) in self.retained_expired.extract_if(.., |id, _| id.author == key) {
             ctx.drop_record(&id);
         }
         self.store.bar(key)
     }
 
-    /// This node's own record, as others know it.
-    pub fn own(&self, me: NodeId) -> Option<&Record> {
+    /// Returns this node's published node record.
+    pub fn own_node_record(&self, me: NodeId) -> Option<&Record> {
         self.store.get(&RecordId { kind: RecordKind::NODE, key: me.to_string(), author: me.into() })
     }
 }
 
-fn order_of(record: &Record) -> Order {
+fn version_key(record: &Record) -> VersionKey {
     (record.hlc(), record.digest())
 }
 

@@ -1,10 +1,10 @@
-//! Which records a node takes, rule by rule.
+//! Unit tests of the rules by which a node accepts records.
 
-use super::{Merged, Records, View};
+use super::{MergeOutcome, Records, View};
 use crate::claim::Claim;
 use crate::context::Context;
 use crate::node_info::NodeInfo;
-use crate::testing::{BEGIN, Papers, node_info};
+use crate::testing::{START_TIME, TestMesh, node_info};
 use crate::zones::Zones;
 use orbweave_model::{Hlc, NodeId};
 use orbweave_state::membership::Timing;
@@ -15,171 +15,187 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-struct Bench {
-    papers: Papers,
+struct Fixture {
+    credentials: TestMesh,
     ctx: Context,
     records: Records,
     nodes: BTreeMap<NodeId, Arc<NodeInfo>>,
     zones: Zones,
 }
 
-impl Bench {
+impl Fixture {
     fn new() -> Self {
-        let papers = Papers::new();
+        let papers = TestMesh::new();
         let (ctx, records) = (papers.context(1), Records::new(Store::new(1)));
-        Self { papers, ctx, records, nodes: BTreeMap::new(), zones: Zones::new(Timing::default()) }
+        Self {
+            credentials: papers,
+            ctx,
+            records,
+            nodes: BTreeMap::new(),
+            zones: Zones::new(Timing::default()),
+        }
     }
 
-    /// A record that a key signs so many seconds after the beginning.
-    fn record(&self, by: &SecretKey, second: u64, kind: RecordKind, key: &str, body: Vec<u8>) -> Record {
-        let hlc = Hlc { wall: BEGIN.wall + Duration::from_secs(second), count: 0 };
-        let bytes = Record::sign(by, self.papers.mesh, kind, key, hlc, body);
-        Record::open(&bytes, self.papers.mesh, &*self.ctx.check).unwrap()
+    /// Returns a record signed by `signer`, dated `second` seconds after the start of the test.
+    fn record(&self, signer: &SecretKey, second: u64, kind: RecordKind, key: &str, body: Vec<u8>) -> Record {
+        let hlc = Hlc { wall: START_TIME.wall + Duration::from_secs(second), count: 0 };
+        let bytes = Record::sign(signer, self.credentials.mesh, kind, key, hlc, body);
+        Record::open(&bytes, self.credentials.mesh, &*self.ctx.check).unwrap()
     }
 
-    /// A specification that an operator hands in so many seconds after the beginning.
+    /// Returns a workload record signed by the operator, dated `second` seconds after the start of the test.
     fn spec(&self, second: u64) -> Record {
-        let body = self.papers.spec(second as u32).encode();
-        self.record(&self.papers.operator, second, RecordKind::WORKLOAD, "shop", body)
+        let body = self.credentials.spec(second as u32).encode();
+        self.record(&self.credentials.operator, second, RecordKind::WORKLOAD, "shop", body)
     }
 
-    /// What another node says of itself at the beginning.
+    /// Returns another node's node record, dated at the start of the test.
     fn node_record(&self) -> Record {
         let key = SecretKey::from_bytes([7; 32]);
         self.record(&key, 0, RecordKind::NODE, &key.node_id().to_string(), node_info("here").encode())
     }
 
-    fn accept(&mut self, record: &Record) -> Option<Merged> {
+    fn accept(&mut self, record: &Record) -> Option<MergeOutcome> {
         self.records.accept(&mut self.ctx, record)
     }
 
-    fn holds(&self, record: &Record) -> bool {
+    fn is_stored(&self, record: &Record) -> bool {
         self.records.store().get(record.id()).is_some_and(|held| held.digest() == record.digest())
     }
 
-    fn pass(&mut self, seconds: u64) {
+    fn advance_secs(&mut self, seconds: u64) {
         let time = Duration::from_secs(seconds);
         self.ctx.now.mono = self.ctx.now.mono + time;
         self.ctx.now.wall = self.ctx.now.wall + time;
     }
 
-    fn refusal(&self, record: &Record) -> String {
-        let view = View { authority: &self.papers.authority, nodes: &self.nodes, zones: &self.zones };
+    fn rejection_reason(&self, record: &Record) -> String {
+        let view = View { authority: &self.credentials.authority, nodes: &self.nodes, zones: &self.zones };
         view.authorise(&self.ctx, record).err().map(|error| error.to_string()).unwrap_or_default()
     }
 }
 
 #[test]
-fn of_two_records_about_one_thing_the_newer_holds() {
-    let mut bench = Bench::new();
-    let (old, new) = (bench.spec(1), bench.spec(2));
-    assert_eq!(bench.accept(&old), Some(Merged { is_news: true, is_first: true }));
-    assert!(bench.records.is_news(&bench.ctx, &new) && !bench.records.is_outdated(&bench.ctx, &new));
-    assert_eq!(bench.accept(&new), Some(Merged { is_news: true, is_first: false }));
-    assert!(!bench.records.is_news(&bench.ctx, &old) && bench.records.is_outdated(&bench.ctx, &old));
-    assert_eq!(bench.accept(&old), None);
-    assert!(bench.holds(&new));
+fn the_newer_version_of_a_record_wins() {
+    let mut fixture = Fixture::new();
+    let (old, new) = (fixture.spec(1), fixture.spec(2));
+    assert_eq!(fixture.accept(&old), Some(MergeOutcome { is_update: true, is_first: true }));
+    assert!(
+        fixture.records.is_newer_than_known(&fixture.ctx, &new)
+            && !fixture.records.is_outdated(&fixture.ctx, &new)
+    );
+    assert_eq!(fixture.accept(&new), Some(MergeOutcome { is_update: true, is_first: false }));
+    assert!(
+        !fixture.records.is_newer_than_known(&fixture.ctx, &old)
+            && fixture.records.is_outdated(&fixture.ctx, &old)
+    );
+    assert_eq!(fixture.accept(&old), None);
+    assert!(fixture.is_stored(&new));
 }
 
 #[test]
-fn a_refresh_is_taken_and_is_no_news() {
-    let mut bench = Bench::new();
-    let body = bench.papers.spec(1).encode();
+fn a_refresh_is_accepted_but_is_not_an_update() {
+    let mut fixture = Fixture::new();
+    let body = fixture.credentials.spec(1).encode();
     let [first, again] = [1, 2].map(|second| {
-        bench.record(&bench.papers.operator, second, RecordKind::WORKLOAD, "shop", body.clone())
+        fixture.record(&fixture.credentials.operator, second, RecordKind::WORKLOAD, "shop", body.clone())
     });
-    bench.accept(&first);
-    assert_eq!(bench.accept(&again), Some(Merged { is_news: false, is_first: false }));
+    fixture.accept(&first);
+    assert_eq!(fixture.accept(&again), Some(MergeOutcome { is_update: false, is_first: false }));
 }
 
 #[test]
-fn a_record_holds_once_it_is_durable_and_older_ones_are_outdated_before() {
-    let mut bench = Bench::new();
-    let (old, new) = (bench.spec(1), bench.spec(2));
-    bench.records.stage(&mut bench.ctx, new.clone(), Vec::new(), false);
-    assert!(bench.records.store().get(new.id()).is_none() && !bench.records.is_news(&bench.ctx, &old));
-    let batch = bench.ctx.commit();
-    bench.records.on_commit(batch);
-    assert!(bench.records.is_writing());
-    for staged in bench.records.take_committed(batch).unwrap() {
-        assert!(bench.records.on_durable(&bench.ctx, &staged).is_some());
+fn a_staged_record_blocks_older_versions_and_takes_effect_once_durable() {
+    let mut fixture = Fixture::new();
+    let (old, new) = (fixture.spec(1), fixture.spec(2));
+    fixture.records.stage(&mut fixture.ctx, new.clone(), Vec::new(), false);
+    assert!(
+        fixture.records.store().get(new.id()).is_none()
+            && !fixture.records.is_newer_than_known(&fixture.ctx, &old)
+    );
+    let batch = fixture.ctx.commit();
+    fixture.records.on_commit(batch);
+    assert!(fixture.records.is_writing());
+    for staged in fixture.records.take_committed(batch).unwrap() {
+        assert!(fixture.records.on_durable(&fixture.ctx, &staged).is_some());
     }
-    assert!(!bench.records.is_writing());
-    assert!(bench.holds(&new));
+    assert!(!fixture.records.is_writing());
+    assert!(fixture.is_stored(&new));
 }
 
 #[test]
-fn an_expired_record_is_taken_only_while_the_time_is_in_doubt() {
-    let mut bench = Bench::new();
-    let record = bench.node_record();
-    bench.pass(20 * 60);
-    assert_eq!(bench.accept(&record), None);
-    // Nobody can tell which of two clocks is right.
+fn an_expired_record_is_accepted_only_while_clocks_disagree() {
+    let mut fixture = Fixture::new();
+    let record = fixture.node_record();
+    fixture.advance_secs(20 * 60);
+    assert_eq!(fixture.accept(&record), None);
+    // With only two clocks, it is impossible to determine which one is right.
     let peer = NodeId([9; 32]);
-    bench.ctx.clock.peer_says(peer, bench.ctx.now, BEGIN.wall);
-    assert!(bench.accept(&record).is_some());
+    fixture.ctx.clock.on_peer_time(peer, fixture.ctx.now, START_TIME.wall);
+    assert!(fixture.accept(&record).is_some());
 }
 
 #[test]
-fn a_node_record_that_expired_is_not_taken_again() {
-    let mut bench = Bench::new();
-    let record = bench.node_record();
-    assert!(bench.accept(&record).is_some());
-    bench.pass(20 * 60);
-    assert_eq!(bench.records.take_expired(&bench.ctx, |_| false).len(), 1);
-    bench.records.drop_expired(&mut bench.ctx, &record, Duration::from_secs(3_600));
-    assert!(!bench.records.is_news(&bench.ctx, &record));
-    assert!(bench.records.take_back_expired(&bench.ctx).is_empty(), "it has expired");
+fn an_expired_node_record_is_not_accepted_again() {
+    let mut fixture = Fixture::new();
+    let record = fixture.node_record();
+    assert!(fixture.accept(&record).is_some());
+    fixture.advance_secs(20 * 60);
+    assert_eq!(fixture.records.take_expired(&fixture.ctx, |_| false).len(), 1);
+    fixture.records.drop_expired(&mut fixture.ctx, &record, Duration::from_secs(3_600));
+    assert!(!fixture.records.is_newer_than_known(&fixture.ctx, &record));
+    assert!(fixture.records.restore_prematurely_expired(&fixture.ctx).is_empty(), "the record has expired");
 }
 
 #[test]
-fn a_node_record_that_expired_by_a_clock_ahead_holds_again_once_that_is_set_right() {
-    let mut bench = Bench::new();
-    let record = bench.node_record();
-    assert!(bench.accept(&record).is_some());
-    let before = bench.ctx.now;
-    bench.pass(12 * 3_600);
-    assert_eq!(bench.records.take_expired(&bench.ctx, |_| false).len(), 1);
-    bench.records.drop_expired(&mut bench.ctx, &record, Duration::from_secs(24 * 3_600));
-    assert!(!bench.holds(&record));
-    bench.ctx.now = before;
-    assert_eq!(bench.records.take_back_expired(&bench.ctx).len(), 1);
-    assert!(bench.holds(&record) && bench.records.kept() == 0);
+fn a_prematurely_expired_node_record_is_restored_when_the_clock_is_corrected() {
+    let mut fixture = Fixture::new();
+    let record = fixture.node_record();
+    assert!(fixture.accept(&record).is_some());
+    let before = fixture.ctx.now;
+    fixture.advance_secs(12 * 3_600);
+    assert_eq!(fixture.records.take_expired(&fixture.ctx, |_| false).len(), 1);
+    fixture.records.drop_expired(&mut fixture.ctx, &record, Duration::from_secs(24 * 3_600));
+    assert!(!fixture.is_stored(&record));
+    fixture.ctx.now = before;
+    assert_eq!(fixture.records.restore_prematurely_expired(&fixture.ctx).len(), 1);
+    assert!(fixture.is_stored(&record) && fixture.records.retained_expired_count() == 0);
 }
 
 #[test]
-fn a_record_from_the_future_waits_for_its_time() {
-    let mut bench = Bench::new();
-    let (soon, later, never) = (bench.spec(1), bench.spec(600), bench.spec(2 * 3_600));
-    assert!(!bench.records.hold_back(&bench.ctx, &soon));
-    assert!(bench.records.hold_back(&bench.ctx, &later));
-    assert!(bench.records.hold_back(&bench.ctx, &never), "it is dropped");
-    assert_eq!((bench.records.take_due(&bench.ctx).len(), bench.records.held_back()), (0, 1));
-    bench.pass(600);
-    assert_eq!((bench.records.take_due(&bench.ctx).len(), bench.records.held_back()), (1, 0));
+fn a_future_dated_record_is_held_back_until_its_timestamp() {
+    let mut fixture = Fixture::new();
+    let (soon, later, never) = (fixture.spec(1), fixture.spec(600), fixture.spec(2 * 3_600));
+    assert!(!fixture.records.hold_back(&fixture.ctx, &soon));
+    assert!(fixture.records.hold_back(&fixture.ctx, &later));
+    assert!(fixture.records.hold_back(&fixture.ctx, &never), "the record is dropped");
+    assert_eq!((fixture.records.take_due(&fixture.ctx).len(), fixture.records.held_back_count()), (0, 1));
+    fixture.advance_secs(600);
+    assert_eq!((fixture.records.take_due(&fixture.ctx).len(), fixture.records.held_back_count()), (1, 0));
 }
 
 #[test]
-fn only_members_and_keys_with_a_right_may_publish() {
-    let mut bench = Bench::new();
-    let (stranger, operator) = (SecretKey::from_bytes([7; 32]), bench.papers.operator.clone());
-    let body = bench.papers.spec(1).encode();
-    let refusal = bench.refusal(&bench.record(&stranger, 1, RecordKind::WORKLOAD, "shop", body));
-    assert_eq!(refusal, "its author has no right to deploy here");
-    let claim = bench.record(&stranger, 1, RecordKind::CLAIM, "shop", Claim::default().encode());
-    assert_eq!(bench.refusal(&claim), "its author has no node record here");
-    bench.nodes.insert(stranger.node_id(), Arc::new(node_info("here")));
-    assert_eq!(bench.refusal(&claim), "");
-    assert_eq!(bench.refusal(&bench.spec(1)), "");
-    bench.papers.revoke(operator.public());
-    assert_eq!(bench.refusal(&bench.spec(1)), "its author's key was revoked");
+fn only_members_and_authorised_keys_may_publish() {
+    let mut fixture = Fixture::new();
+    let (unknown_key, operator) = (SecretKey::from_bytes([7; 32]), fixture.credentials.operator.clone());
+    let body = fixture.credentials.spec(1).encode();
+    let refusal =
+        fixture.rejection_reason(&fixture.record(&unknown_key, 1, RecordKind::WORKLOAD, "shop", body));
+    assert_eq!(refusal, "the author is not authorised to deploy workloads");
+    let claim = fixture.record(&unknown_key, 1, RecordKind::CLAIM, "shop", Claim::default().encode());
+    assert_eq!(fixture.rejection_reason(&claim), "the author has no node record on this node");
+    fixture.nodes.insert(unknown_key.node_id(), Arc::new(node_info("here")));
+    assert_eq!(fixture.rejection_reason(&claim), "");
+    assert_eq!(fixture.rejection_reason(&fixture.spec(1)), "");
+    fixture.credentials.revoke(operator.public());
+    assert_eq!(fixture.rejection_reason(&fixture.spec(1)), "the author's key was revoked");
 }
 
 #[test]
-fn the_records_of_a_revoked_key_are_dropped_and_not_taken_again() {
-    let mut bench = Bench::new();
-    let (old, new, operator) = (bench.spec(1), bench.spec(2), bench.papers.operator.public());
-    bench.accept(&old);
-    assert_eq!(bench.records.bar(&mut bench.ctx, operator), [old.id().clone()]);
-    assert_eq!(bench.accept(&new), None);
+fn the_records_of_a_revoked_key_are_dropped_and_not_accepted_again() {
+    let mut fixture = Fixture::new();
+    let (old, new, operator) = (fixture.spec(1), fixture.spec(2), fixture.credentials.operator.public());
+    fixture.accept(&old);
+    assert_eq!(fixture.records.ban_author(&mut fixture.ctx, operator), [old.id().clone()]);
+    assert_eq!(fixture.accept(&new), None);
 }

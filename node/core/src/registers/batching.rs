@@ -1,75 +1,77 @@
-//! When rounds begin: what is asked for while others are under way waits for these, though just for a moment, and begins
-//! as one batch. So a busy node sends few messages and seldom flushes its disk; sequential operations never wait.
+//! Batching of rounds. A round that is requested while others are in progress waits briefly for them, and
+//! then starts in one batch with the other waiting rounds. A busy node therefore sends few messages and
+//! rarely flushes its disk, while sequential operations never wait.
 
-use super::Register;
+use super::RegisterId;
 use orbweave_model::Mono;
 use std::time::Duration;
 
-/// The longest time for which something waits for others.
+/// Maximum time for which a round waits for the previous batch.
 const WAIT_MAX: Duration = Duration::from_millis(10);
 
-/// Reads, or writes: these wait for disks, so that reads do not wait for them.
+/// The batching state of either reads or writes. They are separate so that reads do not wait for disk writes.
 #[derive(Debug, Default)]
-struct Group {
-    waiting: Vec<Register>,
-    /// When they begin, whatever becomes of the others.
+struct BatchQueue {
+    waiting: Vec<RegisterId>,
+    /// Time at which the waiting rounds start even if the previous batch has not finished.
     due: Mono,
-    /// Which batch was begun last, and how many of its rounds have not ended.
+    /// Number of the most recently started batch. `unfinished_rounds` counts its rounds that are still in
+    /// progress.
     batch: u64,
-    left: usize,
+    unfinished_rounds: usize,
 }
 
-/// The batch of a round: of reads or of writes, and its number.
-pub(super) type Batch = (bool, u64);
+/// Identifies a batch of rounds: whether it consists of reads, and its number.
+pub(super) type RoundBatch = (bool, u64);
 
 #[derive(Debug, Default)]
 pub(super) struct Batching {
-    reads: Group,
-    writes: Group,
+    reads: BatchQueue,
+    writes: BatchQueue,
 }
 
 impl Batching {
-    fn group(&mut self, reads: bool) -> &mut Group {
+    fn queue_mut(&mut self, reads: bool) -> &mut BatchQueue {
         if reads { &mut self.reads } else { &mut self.writes }
     }
 
-    /// Somebody wants something of a register.
-    pub fn add(&mut self, now: Mono, reads: bool, register: Register) {
-        let group = self.group(reads);
-        if group.waiting.is_empty() {
-            group.due = now + WAIT_MAX;
+    /// Queues a register for the next batch of reads or writes.
+    pub fn add(&mut self, now: Mono, reads: bool, register: RegisterId) {
+        let queue = self.queue_mut(reads);
+        if queue.waiting.is_empty() {
+            queue.due = now + WAIT_MAX;
         }
-        group.waiting.push(register);
+        queue.waiting.push(register);
     }
 
-    /// What begins now, and as which batch.
-    pub fn take_ready(&mut self, now: Mono) -> Option<(Batch, Vec<Register>)> {
+    /// Returns the next batch that is ready to start, and its registers.
+    pub fn take_ready(&mut self, now: Mono) -> Option<(RoundBatch, Vec<RegisterId>)> {
         for reads in [true, false] {
-            let group = self.group(reads);
-            if !group.waiting.is_empty() && (group.left == 0 || group.due <= now) {
-                (group.batch, group.left) = (group.batch + 1, 0);
-                return Some(((reads, group.batch), std::mem::take(&mut group.waiting)));
+            let queue = self.queue_mut(reads);
+            if !queue.waiting.is_empty() && (queue.unfinished_rounds == 0 || queue.due <= now) {
+                (queue.batch, queue.unfinished_rounds) = (queue.batch + 1, 0);
+                return Some(((reads, queue.batch), std::mem::take(&mut queue.waiting)));
             }
         }
         None
     }
 
-    /// A round of this batch begins.
-    pub fn begin(&mut self, (reads, batch): Batch) {
-        let group = self.group(reads);
-        group.left += usize::from(group.batch == batch);
+    /// Records that a round of a batch has started.
+    pub fn on_round_started(&mut self, (reads, batch): RoundBatch) {
+        let queue = self.queue_mut(reads);
+        queue.unfinished_rounds += usize::from(queue.batch == batch);
     }
 
-    /// It has ended.
-    pub fn end(&mut self, (reads, batch): Batch) {
-        let group = self.group(reads);
-        group.left = group.left.saturating_sub(usize::from(group.batch == batch));
+    /// Records that a round of a batch has finished.
+    pub fn on_round_finished(&mut self, (reads, batch): RoundBatch) {
+        let queue = self.queue_mut(reads);
+        queue.unfinished_rounds = queue.unfinished_rounds.saturating_sub(usize::from(queue.batch == batch));
     }
 
-    /// When something begins though others have not ended.
-    pub fn due(&self) -> Option<Mono> {
-        let groups = [&self.reads, &self.writes].into_iter();
-        groups.filter(|group| !group.waiting.is_empty()).map(|group| group.due).min()
+    /// Returns the time at which waiting rounds start even if the previous batch has not finished.
+    pub fn next_due(&self) -> Option<Mono> {
+        let queues = [&self.reads, &self.writes].into_iter();
+        queues.filter(|queue| !queue.waiting.is_empty()).map(|queue| queue.due).min()
     }
 }
 
@@ -79,32 +81,36 @@ mod tests {
     use orbweave_model::WorkloadName;
 
     #[test]
-    fn what_is_asked_for_meanwhile_begins_once_the_others_have_ended_or_after_a_moment() {
+    fn queued_rounds_start_when_the_previous_batch_finishes_or_after_a_short_delay() {
         let mut batching = Batching::default();
         let register = |key: &str| {
             let workload: WorkloadName = "shop".parse().unwrap();
             (workload, (String::new(), key.to_owned()))
         };
         let (now, later) = (Mono(0), Mono(0) + WAIT_MAX);
-        let keys = |ready: Option<(Batch, Vec<Register>)>| {
+        let keys = |ready: Option<(RoundBatch, Vec<RegisterId>)>| {
             ready.map(|(_, ready)| ready.into_iter().map(|(_, (_, key))| key).collect::<Vec<_>>())
         };
         batching.add(now, false, register("a"));
         let (batch, ready) = batching.take_ready(now).unwrap();
         assert_eq!(ready, [register("a")]);
-        batching.begin(batch);
+        batching.on_round_started(batch);
         batching.add(now, false, register("b"));
         batching.add(now, false, register("c"));
         assert_eq!(batching.take_ready(now), None);
         batching.add(now, true, register("d"));
-        assert_eq!(keys(batching.take_ready(now)), Some(vec!["d".to_owned()]), "a read waits for no write");
-        batching.end(batch);
+        assert_eq!(
+            keys(batching.take_ready(now)),
+            Some(vec!["d".to_owned()]),
+            "reads do not wait for writes"
+        );
+        batching.on_round_finished(batch);
         assert_eq!(keys(batching.take_ready(now)), Some(vec!["b".to_owned(), "c".to_owned()]));
-        batching.begin((false, 2));
+        batching.on_round_started((false, 2));
         batching.add(now, false, register("e"));
-        batching.end(batch);
-        assert_eq!((batching.take_ready(now), batching.due()), (None, Some(later)));
+        batching.on_round_finished(batch);
+        assert_eq!((batching.take_ready(now), batching.next_due()), (None, Some(later)));
         assert_eq!(keys(batching.take_ready(later)), Some(vec!["e".to_owned()]));
-        assert_eq!(batching.due(), None);
+        assert_eq!(batching.next_due(), None);
     }
 }

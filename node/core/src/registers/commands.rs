@@ -1,77 +1,77 @@
-//! What instances asked for, and wait for: each operation is one or several tasks on registers.
+//! Pending store operations of local instances. Each operation consists of one or more tasks on registers.
 
-use super::draft::{Act, Piece, Result, Work};
-use super::forwarding::Forwards;
+use super::draft::{Act, Piece, Result, TaskWork};
+use super::forwarding::ForwardedTasks;
 use crate::durability::StoreError::{self, Indeterminate, NotApplied, Refused};
 use crate::io::CommandId;
 use crate::register::{ANSWER_BYTES_MAX, KEYS_AT_ONCE_MAX, StoreOperation, StoreOutcome};
 use orbweave_model::{Mono, NodeId};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Operations that wait at one node; the next one is refused.
+/// Maximum number of pending operations on a node. Further operations are rejected.
 const COMMANDS_MAX: usize = 16_384;
-const TOO_MANY: &str = "too many operations wait for the mesh's stores on this node";
-/// Why an operation was not done.
+const TOO_MANY_OPERATIONS: &str = "too many mesh store operations are pending on this node";
+/// Error message for an operation that timed out before any write was sent.
 const UNAVAILABLE: &str =
-    "unavailable: most of the nodes that keep this store do not answer. Nothing was written";
-const UNKNOWN: &str =
-    "most of the nodes that keep this store did not answer in time: it may have been written";
+    "unavailable: a quorum of this store's voters is not responding. Nothing was written";
+const OUTCOME_UNKNOWN: &str =
+    "timed out waiting for a quorum of this store's voters: it may have been written";
 
 pub(super) fn indeterminate() -> StoreError {
-    Indeterminate(UNKNOWN.to_owned())
+    Indeterminate(OUTCOME_UNKNOWN.to_owned())
 }
 
-/// One task on one register.
+/// A unit of work on one register.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Task {
-    pub asker: Asker,
-    pub work: Work,
+    pub requester: Requester,
+    pub work: TaskWork,
 }
 
-/// Who waits for it.
+/// The origin of a task, which is waiting for its result.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Asker {
-    /// An operation of this node, of which it is this part.
+pub(super) enum Requester {
+    /// A local operation, and the index of the task within it.
     Command(CommandId, usize),
-    /// Another node, in this round of its own.
+    /// A peer that forwarded the task, and the peer's round ID.
     Peer(NodeId, u64),
 }
 
-/// A task that another node forwarded, and what came of each of its acts.
-type Done = ((NodeId, u64), Vec<Result<Piece>>);
+/// The ID of a forwarded task, and the result of each of its operations.
+type ForwardedResult = ((NodeId, u64), Vec<Result<Piece>>);
 
 #[derive(Debug)]
 struct Command {
-    pieces: Vec<Option<Piece>>,
-    left: usize,
-    bytes: usize,
+    results: Vec<Option<Piece>>,
+    remaining_tasks: usize,
+    response_bytes: usize,
     deadline: Mono,
-    /// Whether a write of it is on its way to the voters.
+    /// Whether a write of this operation has been sent to the voters.
     may_be_written: bool,
-    /// For the end of an upload: the nodes that have its bytes.
+    /// For the commit of an upload, the nodes that have the object's bytes.
     holders: Option<Vec<NodeId>>,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Commands {
-    waiting: BTreeMap<CommandId, Command>,
+    pending: BTreeMap<CommandId, Command>,
     deadlines: BTreeSet<(Mono, CommandId)>,
-    answers: Vec<(CommandId, Result<StoreOutcome>)>,
-    pub forwards: Forwards,
-    /// What came of these; nothing of one that was not done.
-    done: Vec<Done>,
+    responses: Vec<(CommandId, Result<StoreOutcome>)>,
+    pub forwards: ForwardedTasks,
+    /// Results of finished forwarded tasks. The list of results is empty for a task that was not executed.
+    forwarded_results: Vec<ForwardedResult>,
 }
 
-/// The tasks of an operation, by the key of each.
-fn tasks(operation: StoreOperation) -> Vec<(String, Act)> {
+/// Splits an operation into one register operation per key.
+fn split_by_key(operation: StoreOperation) -> Vec<(String, Act)> {
     match operation {
         StoreOperation::Get(keys) => keys.into_iter().map(|key| (key, Act::Get)).collect(),
         StoreOperation::Set(changes) => {
             changes.into_iter().map(|(key, value)| (key, Act::Set(value.map(Into::into)))).collect()
         }
         StoreOperation::Add(key, delta) => vec![(key, Act::Add(delta))],
-        StoreOperation::Swap(key, was, value) => {
-            vec![(key, Act::Swap(was.map(Into::into), value.into()))]
+        StoreOperation::Swap(key, expected, value) => {
+            vec![(key, Act::Swap(expected.map(Into::into), value.into()))]
         }
         StoreOperation::Change(changes) => {
             changes.into_iter().map(|(name, change)| (name, Act::Change(change))).collect()
@@ -81,158 +81,171 @@ fn tasks(operation: StoreOperation) -> Vec<(String, Act)> {
 }
 
 impl Commands {
-    /// Takes an operation on; its tasks, with their keys.
-    pub fn begin(
+    /// Registers an operation, and returns its tasks with their keys.
+    pub fn start(
         &mut self,
         command: CommandId,
         (operation, holders): (StoreOperation, Option<Vec<NodeId>>),
         deadline: Mono,
     ) -> Vec<(String, Task)> {
-        if self.waiting.len() >= COMMANDS_MAX {
-            self.answers.push((command, Err(NotApplied(TOO_MANY.to_owned()))));
+        if self.pending.len() >= COMMANDS_MAX {
+            self.responses.push((command, Err(NotApplied(TOO_MANY_OPERATIONS.to_owned()))));
             return Vec::new();
         }
-        let (is_get, tasks) = (matches!(operation, StoreOperation::Get(_)), tasks(operation));
+        let (is_get, tasks) = (matches!(operation, StoreOperation::Get(_)), split_by_key(operation));
         if tasks.len() > KEYS_AT_ONCE_MAX {
-            let why = format!("at most {KEYS_AT_ONCE_MAX} keys may be named at once");
-            self.answers.push((command, Err(Refused(why))));
+            let why = format!("an operation can access at most {KEYS_AT_ONCE_MAX} keys");
+            self.responses.push((command, Err(Refused(why))));
             return Vec::new();
         }
         if tasks.is_empty() {
             let nothing = if is_get { StoreOutcome::Values(Vec::new()) } else { StoreOutcome::Done };
-            self.answers.push((command, Ok(nothing)));
+            self.responses.push((command, Ok(nothing)));
             return Vec::new();
         }
-        let (left, pieces) = (tasks.len(), vec![None; tasks.len()]);
-        self.insert(command, Command { pieces, left, bytes: 0, deadline, may_be_written: false, holders });
-        let task =
-            |(index, (key, act))| (key, Task { asker: Asker::Command(command, index), work: Work::Own(act) });
+        let (remaining_tasks, results) = (tasks.len(), vec![None; tasks.len()]);
+        self.insert(
+            command,
+            Command { results, remaining_tasks, response_bytes: 0, deadline, may_be_written: false, holders },
+        );
+        let task = |(index, (key, act))| {
+            (key, Task { requester: Requester::Command(command, index), work: TaskWork::Local(act) })
+        };
         tasks.into_iter().enumerate().map(task).collect()
     }
 
-    /// Waits for a list of keys.
-    pub fn begin_list(&mut self, command: CommandId, deadline: Mono) {
-        let list =
-            Command { pieces: Vec::new(), left: 1, bytes: 0, deadline, may_be_written: false, holders: None };
+    /// Registers an operation that lists keys.
+    pub fn start_list(&mut self, command: CommandId, deadline: Mono) {
+        let list = Command {
+            results: Vec::new(),
+            remaining_tasks: 1,
+            response_bytes: 0,
+            deadline,
+            may_be_written: false,
+            holders: None,
+        };
         self.insert(command, list);
     }
 
     fn insert(&mut self, id: CommandId, command: Command) {
         self.deadlines.insert((command.deadline, id));
-        self.waiting.insert(id, command);
+        self.pending.insert(id, command);
     }
 
-    /// Whether somebody still waits for it.
-    pub fn wants(&self, task: &Task) -> bool {
-        match task.asker {
-            Asker::Command(command, _) => self.is_open(command),
-            Asker::Peer(node, round) => self.forwards.is_open((node, round)),
+    /// Returns whether the requester of a task is still waiting for its result.
+    pub fn is_awaited(&self, task: &Task) -> bool {
+        match task.requester {
+            Requester::Command(command, _) => self.is_pending(command),
+            Requester::Peer(node, round) => self.forwards.is_pending((node, round)),
         }
     }
 
-    /// The same of an operation of this node.
-    pub fn is_open(&self, command: CommandId) -> bool {
-        self.waiting.contains_key(&command)
+    /// Returns whether a local operation is still pending.
+    pub fn is_pending(&self, command: CommandId) -> bool {
+        self.pending.contains_key(&command)
     }
 
-    /// The nodes that have the bytes of the upload that a task ends.
-    pub fn holders(&self, task: &Task) -> Option<&[NodeId]> {
-        let Asker::Command(command, _) = task.asker else { return None };
-        self.waiting.get(&command)?.holders.as_deref()
+    /// Returns the nodes that have the object's bytes, if the task commits an upload.
+    pub fn upload_holders(&self, task: &Task) -> Option<&[NodeId]> {
+        let Requester::Command(command, _) = task.requester else { return None };
+        self.pending.get(&command)?.holders.as_deref()
     }
 
-    /// A write of it goes to the voters.
-    pub fn note_write(&mut self, task: &Task) {
-        if let Asker::Command(command, _) = task.asker
-            && task.work != Work::Own(Act::Get)
-            && let Some(command) = self.waiting.get_mut(&command)
+    /// Records that a task's write is being sent to the voters.
+    pub fn mark_write_sent(&mut self, task: &Task) {
+        if let Requester::Command(command, _) = task.requester
+            && task.work != TaskWork::Local(Act::Get)
+            && let Some(command) = self.pending.get_mut(&command)
         {
             command.may_be_written = true;
         }
     }
 
-    pub fn answer(&mut self, command: CommandId, result: Result<StoreOutcome>) {
-        if let Some(Command { deadline, .. }) = self.waiting.remove(&command) {
+    pub fn respond(&mut self, command: CommandId, result: Result<StoreOutcome>) {
+        if let Some(Command { deadline, .. }) = self.pending.remove(&command) {
             self.deadlines.remove(&(deadline, command));
-            self.answers.push((command, result));
+            self.responses.push((command, result));
         }
     }
 
-    /// A task is done: what came of each of its acts, or nothing if it was not done.
+    /// Completes a task with the result of each of its operations. `results` is empty if the task was not
+    /// executed.
     pub fn finish(&mut self, task: &Task, mut results: Vec<Result<Piece>>) {
-        match task.asker {
-            Asker::Command(command, index) => {
+        match task.requester {
+            Requester::Command(command, index) => {
                 let result = results.pop().unwrap_or_else(|| Err(indeterminate()));
                 self.finish_part(command, index, result);
             }
-            Asker::Peer(node, round) if self.forwards.end((node, round)) => {
-                self.done.push(((node, round), results));
+            Requester::Peer(node, round) if self.forwards.finish((node, round)) => {
+                self.forwarded_results.push(((node, round), results));
             }
-            Asker::Peer(..) => {}
+            Requester::Peer(..) => {}
         }
     }
 
-    /// The last part of an operation answers it, and so does the first that failed.
+    /// Records the result of one task of an operation. The operation completes with its last task or its
+    /// first error.
     fn finish_part(&mut self, id: CommandId, index: usize, result: Result<Piece>) {
-        let Some(command) = self.waiting.get_mut(&id) else { return };
+        let Some(command) = self.pending.get_mut(&id) else { return };
         match result {
-            Ok(piece) => {
-                command.bytes += if let Piece::Value(Some(value)) = &piece { value.len() } else { 0 };
-                if command.bytes > ANSWER_BYTES_MAX {
+            Ok(task_result) => {
+                command.response_bytes +=
+                    if let Piece::Value(Some(value)) = &task_result { value.len() } else { 0 };
+                if command.response_bytes > ANSWER_BYTES_MAX {
                     let most = ANSWER_BYTES_MAX >> 20;
-                    let why = format!("the values have more than {most} MiB: ask for fewer");
-                    return self.answer(id, Err(Refused(why)));
+                    let why = format!("the values exceed {most} MiB: request fewer keys");
+                    return self.respond(id, Err(Refused(why)));
                 }
-                command.left -= usize::from(command.pieces[index].is_none());
-                command.pieces[index] = Some(piece);
-                if command.left == 0 {
-                    let outcome = outcome(std::mem::take(&mut command.pieces));
-                    self.answer(id, Ok(outcome));
+                command.remaining_tasks -= usize::from(command.results[index].is_none());
+                command.results[index] = Some(task_result);
+                if command.remaining_tasks == 0 {
+                    let outcome = combine_results(std::mem::take(&mut command.results));
+                    self.respond(id, Ok(outcome));
                 }
             }
-            // The other keys of a batch may be written all the same.
-            Err(error @ NotApplied(_)) if command.may_be_written && command.pieces.len() > 1 => {
-                self.answer(id, Err(Indeterminate(error.to_string())));
+            // The operation's other keys may still have been written.
+            Err(error @ NotApplied(_)) if command.may_be_written && command.results.len() > 1 => {
+                self.respond(id, Err(Indeterminate(error.to_string())));
             }
-            Err(error) => self.answer(id, Err(error)),
+            Err(error) => self.respond(id, Err(error)),
         }
     }
 
-    /// Answers those whose time is over.
+    /// Fails the operations whose deadline has passed.
     pub fn expire(&mut self, now: Mono) {
         self.forwards.expire(now);
         while let Some((deadline, id)) = self.deadlines.first().copied()
             && deadline <= now
         {
-            let may_be_written = self.waiting.get(&id).is_some_and(|command| command.may_be_written);
+            let may_be_written = self.pending.get(&id).is_some_and(|command| command.may_be_written);
             let error = if may_be_written { indeterminate() } else { NotApplied(UNAVAILABLE.to_owned()) };
-            self.answer(id, Err(error));
+            self.respond(id, Err(error));
         }
     }
 
-    /// When the first one is late.
-    pub fn due(&self) -> Option<Mono> {
+    /// Returns the earliest deadline of any pending operation.
+    pub fn next_due(&self) -> Option<Mono> {
         self.deadlines.first().map(|(deadline, _)| *deadline)
     }
 
-    /// What was done for other nodes.
-    pub fn take_done(&mut self) -> Vec<Done> {
-        std::mem::take(&mut self.done)
+    /// Removes and returns the results of finished forwarded tasks.
+    pub fn take_forwarded_results(&mut self) -> Vec<ForwardedResult> {
+        std::mem::take(&mut self.forwarded_results)
     }
 
-    pub fn take_answers(&mut self) -> Vec<(CommandId, Result<StoreOutcome>)> {
-        std::mem::take(&mut self.answers)
+    pub fn take_responses(&mut self) -> Vec<(CommandId, Result<StoreOutcome>)> {
+        std::mem::take(&mut self.responses)
     }
 }
 
-fn outcome(pieces: Vec<Option<Piece>>) -> StoreOutcome {
-    match pieces.first() {
+fn combine_results(results: Vec<Option<Piece>>) -> StoreOutcome {
+    match results.first() {
         Some(Some(Piece::Value(_))) => {
-            let value = |piece| match piece {
+            let value = |task_result| match task_result {
                 Some(Piece::Value(value)) => value.map(Into::into),
                 _ => None,
             };
-            StoreOutcome::Values(pieces.into_iter().map(value).collect())
+            StoreOutcome::Values(results.into_iter().map(value).collect())
         }
         Some(Some(Piece::Number(number))) => StoreOutcome::Number(*number),
         Some(Some(Piece::Swapped(is_swapped))) => StoreOutcome::Swapped(*is_swapped),

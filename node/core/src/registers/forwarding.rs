@@ -1,16 +1,16 @@
-//! Nodes forward the writes of a busy store to one of its voters, the coordinator. It batches them, and proposers do not
-//! conflict.
+//! Write forwarding. Nodes forward the writes of a busy store to one of its voters, the coordinator, which
+//! batches them and so avoids conflicts between proposers.
 //!
-//! The coordinator is no leader: a node that gets no answer proposes the write itself. A forwarded task names the highest
-//! ballot by which it may be done, and the mark that it leaves in the register. Its owner then takes a higher ballot, and
-//! looks for the mark first.
+//! The coordinator is not a leader: a node that gets no response proposes the write itself. A forwarded task
+//! specifies the highest ballot under which it may be executed, and the mark that it leaves in the register.
+//! After a timeout, the sender uses a higher ballot and first checks for that mark.
 
-use super::commands::{Asker, Task, indeterminate};
-use super::draft::{Act, Piece, Work};
+use super::commands::{Requester, Task, indeterminate};
+use super::draft::{Act, Piece, TaskWork};
 use super::proposing::TASKS_MAX;
 use super::round::Stage;
 use super::view::{View, Voters};
-use super::{Register, Registers, is_current, place};
+use super::{RegisterId, Registers, is_current, register_address};
 use crate::context::Context;
 use crate::durability::StoreError::Indeterminate;
 use crate::object::ObjectChange;
@@ -20,148 +20,167 @@ use orbweave_model::{Mono, NodeId, WorkloadName};
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-/// Writes that wait together at one node make a store a busy one, for so long.
-const BUSY_FROM: usize = 4;
-const BUSY_FOR: Duration = Duration::from_secs(10);
-/// When a node that got no answer proposes a forwarded task itself.
-const PATIENCE: Duration = Duration::from_millis(500);
-/// A voter that did not answer is no coordinator for so long.
-const AVOIDED: Duration = Duration::from_secs(10);
-/// Forwarded tasks that a coordinator knows of, and the bytes of those that wait.
+/// Number of writes in one batch that marks a store as busy, for `BUSY_DURATION`.
+const BUSY_THRESHOLD: usize = 4;
+const BUSY_DURATION: Duration = Duration::from_secs(10);
+/// Timeout for a forwarded task, after which the sender proposes the task itself.
+const FORWARD_TIMEOUT: Duration = Duration::from_millis(500);
+/// How long a voter that did not respond is skipped as coordinator.
+const COORDINATOR_COOLDOWN: Duration = Duration::from_secs(10);
+/// Maximum number of forwarded tasks that a coordinator tracks. `PENDING_BYTES_MAX` limits the size of the
+/// pending ones.
 const FORWARDS_MAX: usize = 16_384;
-const BYTES_MAX: usize = 64 << 20;
+const PENDING_BYTES_MAX: usize = 64 << 20;
 
-/// Tasks that others forwarded to this node.
+/// Tasks that other nodes have forwarded to this node.
 #[derive(Debug, Default)]
-pub(super) struct Forwards {
-    /// The bytes of those that wait. What is done is known until its time is over, so that it is not done twice.
-    known: BTreeMap<(NodeId, u64), Option<usize>>,
-    ends: VecDeque<(Mono, (NodeId, u64))>,
-    bytes: usize,
+pub(super) struct ForwardedTasks {
+    /// Size of each pending task, or `None` once it has finished. Finished tasks are kept until they expire,
+    /// to reject duplicates.
+    task_sizes: BTreeMap<(NodeId, u64), Option<usize>>,
+    expirations: VecDeque<(Mono, (NodeId, u64))>,
+    pending_bytes: usize,
 }
 
-impl Forwards {
-    /// Takes one on, unless there are too many or it is known.
-    fn begin(&mut self, now: Mono, id: (NodeId, u64), bytes: usize) -> bool {
+impl ForwardedTasks {
+    /// Registers a forwarded task. Returns `false` if it is a duplicate or a limit is reached.
+    fn try_add(&mut self, now: Mono, id: (NodeId, u64), bytes: usize) -> bool {
         self.expire(now);
-        let has_room = self.known.len() < FORWARDS_MAX && self.bytes + bytes <= BYTES_MAX;
-        if !has_room || self.known.contains_key(&id) {
+        let has_capacity =
+            self.task_sizes.len() < FORWARDS_MAX && self.pending_bytes + bytes <= PENDING_BYTES_MAX;
+        if !has_capacity || self.task_sizes.contains_key(&id) {
             return false;
         }
-        self.known.insert(id, Some(bytes));
-        self.ends.push_back((now + 2 * PATIENCE, id));
-        self.bytes += bytes;
+        self.task_sizes.insert(id, Some(bytes));
+        self.expirations.push_back((now + 2 * FORWARD_TIMEOUT, id));
+        self.pending_bytes += bytes;
         true
     }
 
-    pub fn is_open(&self, id: (NodeId, u64)) -> bool {
-        matches!(self.known.get(&id), Some(Some(_)))
+    pub fn is_pending(&self, id: (NodeId, u64)) -> bool {
+        matches!(self.task_sizes.get(&id), Some(Some(_)))
     }
 
-    /// Whether somebody waited for it.
-    pub fn end(&mut self, id: (NodeId, u64)) -> bool {
-        let bytes = self.known.get_mut(&id).and_then(Option::take);
-        self.bytes -= bytes.unwrap_or(0);
+    /// Marks a task as finished. Returns whether it was pending.
+    pub fn finish(&mut self, id: (NodeId, u64)) -> bool {
+        let bytes = self.task_sizes.get_mut(&id).and_then(Option::take);
+        self.pending_bytes -= bytes.unwrap_or(0);
         bytes.is_some()
     }
 
     pub fn expire(&mut self, now: Mono) {
-        while let Some((_, id)) = self.ends.pop_front_if(|(end, _)| *end <= now) {
-            self.end(id);
-            self.known.remove(&id);
+        while let Some((_, id)) = self.expirations.pop_front_if(|(end, _)| *end <= now) {
+            self.finish(id);
+            self.task_sizes.remove(&id);
         }
     }
 }
 
-/// Which stores are busy, and which voters do not answer.
+/// State for choosing coordinators: the busy stores, and the voters that did not respond.
 #[derive(Debug, Default)]
 pub(super) struct Coordinators {
-    busy: BTreeMap<WorkloadName, Mono>,
-    avoided: BTreeMap<NodeId, Mono>,
+    busy_until: BTreeMap<WorkloadName, Mono>,
+    avoided_until: BTreeMap<NodeId, Mono>,
 }
 
 impl Coordinators {
-    /// Proposers conflict.
-    pub fn note_conflict(&mut self, now: Mono, workload: &WorkloadName) {
-        self.busy.insert(workload.clone(), now + BUSY_FOR);
+    /// Marks a workload's stores as busy after a conflict between proposers.
+    pub fn mark_busy(&mut self, now: Mono, workload: &WorkloadName) {
+        self.busy_until.insert(workload.clone(), now + BUSY_DURATION);
     }
 
-    pub fn note_writes<'r>(&mut self, now: Mono, registers: impl ExactSizeIterator<Item = &'r Register>) {
-        if registers.len() >= BUSY_FROM {
+    pub fn record_writes<'r>(&mut self, now: Mono, registers: impl ExactSizeIterator<Item = &'r RegisterId>) {
+        if registers.len() >= BUSY_THRESHOLD {
             registers.for_each(|(workload, _)| {
-                if self.busy.get(workload).is_none_or(|until| *until < now + BUSY_FOR / 2) {
-                    self.note_conflict(now, workload);
+                if self.busy_until.get(workload).is_none_or(|until| *until < now + BUSY_DURATION / 2) {
+                    self.mark_busy(now, workload);
                 }
             });
         }
     }
 
-    /// The other node through which a workload's stores are written now.
-    fn of(&mut self, ctx: &Context, workload: &WorkloadName, voters: &Voters) -> Option<NodeId> {
+    /// Returns the coordinator to which writes to a workload's stores are currently forwarded, unless it is
+    /// this node.
+    fn remote_coordinator(
+        &mut self,
+        ctx: &Context,
+        workload: &WorkloadName,
+        voters: &Voters,
+    ) -> Option<NodeId> {
         let now = ctx.now.mono;
-        if self.busy.get(workload).is_none_or(|until| *until <= now) {
-            self.busy.remove(workload);
+        if self.busy_until.get(workload).is_none_or(|until| *until <= now) {
+            self.busy_until.remove(workload);
             return None;
         }
-        self.avoided.retain(|_, until| *until > now);
-        let first = voters.nodes.iter().find(|node| !self.avoided.contains_key(node))?;
+        self.avoided_until.retain(|_, until| *until > now);
+        let first = voters.nodes.iter().find(|node| !self.avoided_until.contains_key(node))?;
         (*first != ctx.me).then_some(*first)
     }
 }
 
 impl Registers {
-    /// Forwards the tasks of a round, if there is a coordinator other than this node.
-    pub(super) fn forward(&mut self, ctx: &mut Context, register: &Register) -> bool {
+    /// Forwards the tasks of a round if another node is the coordinator. Returns whether it did.
+    pub(super) fn try_forward(&mut self, ctx: &mut Context, register: &RegisterId) -> bool {
         let round = self.proposals.round_of(register);
-        // What this node tried itself may still have its effect.
-        let Some(round) = round.filter(|round| !round.cleans() && !round.has_tried()) else { return false };
+        // An earlier attempt by this node could still take effect.
+        let Some(round) = round.filter(|round| !round.is_cleanup() && !round.has_attempts()) else {
+            return false;
+        };
         let acts = round.tasks.iter().map(|task| match &task.work {
             // Only this node knows which voters have the bytes of its upload.
-            Work::Own(_) if self.commands.holders(task).is_some() => None,
-            // Who was told that nothing was written gets nothing written.
-            Work::Own(act) => self.commands.wants(task).then(|| act.clone()),
-            // It was given to this node.
-            Work::Forwarded(_) => None,
+            TaskWork::Local(_) if self.commands.upload_holders(task).is_some() => None,
+            // Never execute a write after reporting that nothing was written.
+            TaskWork::Local(act) => self.commands.is_awaited(task).then(|| act.clone()),
+            // A forwarded task is not forwarded again.
+            TaskWork::Forwarded(_) => None,
         });
         let Some(acts) = acts.collect::<Option<Vec<Act>>>() else { return false };
-        let Some(coordinator) = self.coordinators.of(ctx, &register.0, &round.voters) else { return false };
-        self.marks += 1;
-        let (mark, until) = ((self.writer, self.marks), ctx.now.mono + PATIENCE);
-        let forwarded = ForwardedTask { mark, until: ballot_at(ctx.wall() + PATIENCE), acts };
-        if !round.only_reads() {
-            round.tasks.iter().for_each(|task| self.commands.note_write(task));
-            // What else than writing came of it is lost with the answer.
+        let Some(coordinator) = self.coordinators.remote_coordinator(ctx, &register.0, &round.voters) else {
+            return false;
+        };
+        self.write_seq += 1;
+        let (mark, until) = ((self.writer_id, self.write_seq), ctx.now.mono + FORWARD_TIMEOUT);
+        let forwarded = ForwardedTask { mark, until: ballot_at(ctx.wall() + FORWARD_TIMEOUT), acts };
+        if !round.is_read_only() {
+            round.tasks.iter().for_each(|task| self.commands.mark_write_sent(task));
+            // If the response is lost, the mark proves that the write happened, but any return value is
+            // unknown.
             let result = |act: &Act| match act {
                 Act::Set(_) | Act::Change(ObjectChange::Abandon(_) | ObjectChange::Delete) => Ok(Piece::Done),
                 _ => Err(indeterminate()),
             };
-            round.attempt(mark, 0, forwarded.acts.iter().map(|act| vec![result(act)]).collect());
+            round.record_attempt(mark, 0, forwarded.acts.iter().map(|act| vec![result(act)]).collect());
         }
-        self.proposals.exceed(&register.0, forwarded.until);
+        self.proposals.raise_ballot_floor(&register.0, forwarded.until);
         let Some((number, voters)) =
-            self.proposals.enter(ctx, register, Stage::Forwarded(coordinator), until)
+            self.proposals.enter_stage(ctx, register, Stage::Forwarded(coordinator), until)
         else {
             return false;
         };
-        self.post.send(
+        self.outbox.send(
             Some(coordinator),
             number,
-            RegisterBody::Forward(place(register, voters.change), forwarded),
+            RegisterBody::Forward(register_address(register, voters.change), forwarded),
         );
         true
     }
 
-    /// The coordinator refuses, or does not answer in time.
-    pub(super) fn on_unanswered(&mut self, ctx: &mut Context, register: &Register, coordinator: NodeId) {
-        self.coordinators.avoided.insert(coordinator, ctx.now.mono + AVOIDED);
+    /// Falls back to proposing locally after the coordinator refused a task or timed out.
+    pub(super) fn on_forward_failed(
+        &mut self,
+        ctx: &mut Context,
+        register: &RegisterId,
+        coordinator: NodeId,
+    ) {
+        self.coordinators.avoided_until.insert(coordinator, ctx.now.mono + COORDINATOR_COOLDOWN);
         self.prepare(ctx, register);
     }
 
-    pub(super) fn on_forward_answered(
+    pub(super) fn on_forward_response(
         &mut self,
         ctx: &mut Context,
         view: &View<'_>,
-        register: &Register,
+        register: &RegisterId,
         results: Vec<std::result::Result<Piece, String>>,
     ) {
         if results.is_empty() {
@@ -170,16 +189,16 @@ impl Registers {
         let Some(round) = self.proposals.round_of(register) else { return };
         let tasks = std::mem::take(&mut round.tasks);
         self.end_round(register);
-        // The wire has only the text of an error, so assume the worst.
+        // The response contains only the error's text, so treat the outcome as indeterminate.
         let mut results = results.into_iter().map(|result| result.map_err(Indeterminate));
         for task in &tasks {
             let result = results.next().unwrap_or_else(|| Err(indeterminate()));
             self.commands.finish(task, vec![result]);
         }
-        self.begin_round(ctx, view, register, None);
+        self.start_next_round(ctx, view, register, None);
     }
 
-    /// Another node forwards a task.
+    /// Handles a task that another node forwarded.
     pub(super) fn on_forwarded(
         &mut self,
         ctx: &mut Context,
@@ -191,23 +210,25 @@ impl Registers {
         let bytes = forwarded.acts.iter().map(|act| match act {
             Act::Get | Act::Add(_) | Act::Change(_) => 0,
             Act::Set(value) => value.as_ref().map_or(0, |value| value.len()),
-            Act::Swap(was, value) => was.as_ref().map_or(0, |was| was.len()) + value.len(),
+            Act::Swap(expected, value) => {
+                expected.as_ref().map_or(0, |expected| expected.len()) + value.len()
+            }
         });
         let bytes = bytes.sum::<usize>()
             + key.len()
             + size_of::<ForwardedTask>()
             + forwarded.acts.len() * size_of::<Act>();
-        let is_fine = view.others.votes_by(&workload).is_some()
-            && view.others.may_use(from)
-            && is_current(&store, view.others.since(&workload))
+        let is_acceptable = view.lookup.local_voter_set(&workload).is_some()
+            && view.lookup.may_access_stores(from)
+            && is_current(&store, view.lookup.stores_created(&workload))
             && forwarded.acts.len() <= TASKS_MAX
-            && ctx.disk.writes();
-        if !is_fine || !self.commands.forwards.begin(ctx.now.mono, (from, round), bytes) {
-            return self.post.send(Some(from), round, RegisterBody::Refused(Ballot::default()));
+            && ctx.disk.is_writable();
+        if !is_acceptable || !self.commands.forwards.try_add(ctx.now.mono, (from, round), bytes) {
+            return self.outbox.send(Some(from), round, RegisterBody::Refused(Ballot::default()));
         }
         let register = (workload, (store, key));
         self.batching.add(ctx.now.mono, false, register.clone());
-        let task = Task { asker: Asker::Peer(from, round), work: Work::Forwarded(forwarded) };
+        let task = Task { requester: Requester::Peer(from, round), work: TaskWork::Forwarded(forwarded) };
         self.proposals.add(register, task);
     }
 }
@@ -217,16 +238,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_forwarded_task_is_done_once_and_too_many_are_refused() {
-        let (mut forwards, peer, now) = (Forwards::default(), NodeId([1; 32]), Mono(0));
-        assert!(forwards.begin(now, (peer, 1), 10));
-        assert!(!forwards.begin(now, (peer, 1), 10), "it came twice");
-        assert!(forwards.end((peer, 1)) && !forwards.end((peer, 1)));
-        assert!(!forwards.begin(now, (peer, 1), 10), "it is done");
-        assert!(!forwards.begin(now, (peer, 2), BYTES_MAX + 1));
-        let taken = (2..).take_while(|round| forwards.begin(now, (peer, *round), 1)).count();
-        assert_eq!(taken, FORWARDS_MAX - 1);
-        let later = now + 2 * PATIENCE;
-        assert!(forwards.begin(later, (peer, 1), BYTES_MAX), "all of that is over");
+    fn duplicate_and_excess_forwarded_tasks_are_refused() {
+        let (mut forwards, peer, now) = (ForwardedTasks::default(), NodeId([1; 32]), Mono(0));
+        assert!(forwards.try_add(now, (peer, 1), 10));
+        assert!(!forwards.try_add(now, (peer, 1), 10), "duplicate of a pending task");
+        assert!(forwards.finish((peer, 1)) && !forwards.finish((peer, 1)));
+        assert!(!forwards.try_add(now, (peer, 1), 10), "duplicate of a finished task");
+        assert!(!forwards.try_add(now, (peer, 2), PENDING_BYTES_MAX + 1));
+        let accepted = (2..).take_while(|round| forwards.try_add(now, (peer, *round), 1)).count();
+        assert_eq!(accepted, FORWARDS_MAX - 1);
+        let later = now + 2 * FORWARD_TIMEOUT;
+        assert!(forwards.try_add(later, (peer, 1), PENDING_BYTES_MAX), "all earlier tasks have expired");
     }
 }

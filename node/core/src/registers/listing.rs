@@ -1,4 +1,5 @@
-//! The keys of a store: what most voters list together. A key that comes or goes meanwhile may be missed.
+//! Lists the keys of a store by merging the listings of a quorum of voters. A key that is added or deleted
+//! concurrently may be missed.
 
 use super::proposing::NO_VOTERS;
 use super::view::{View, Voters};
@@ -12,87 +13,87 @@ use orbweave_model::{Mono, NodeId, WorkloadName};
 use rand::Rng;
 use std::collections::BTreeMap;
 
-type Page = (Vec<(String, Ballot, bool)>, bool);
+type KeyPage = (Vec<(String, Ballot, bool)>, bool);
 
 #[derive(Debug)]
 pub(super) struct Listing {
     command: CommandId,
     place: Place,
     voters: Voters,
-    pages: BTreeMap<NodeId, Page>,
-    again: Mono,
+    pages: BTreeMap<NodeId, KeyPage>,
+    retry_at: Mono,
 }
 
 impl Listing {
-    pub fn due(&self) -> Mono {
-        self.again
+    pub fn next_due(&self) -> Mono {
+        self.retry_at
     }
 }
 
 impl Registers {
-    pub(super) fn list(
+    pub(super) fn start_listing(
         &mut self,
         ctx: &mut Context,
         view: &View<'_>,
         command: CommandId,
         (workload, store, after): (WorkloadName, String, String),
     ) {
-        let Some(voters) = view.others.voters(&workload) else {
-            return self.commands.answer(command, Err(Refused(NO_VOTERS.to_owned())));
+        let Some(voters) = view.lookup.voters(&workload) else {
+            return self.commands.respond(command, Err(Refused(NO_VOTERS.to_owned())));
         };
         let place = Place { workload, change: voters.change, store, key: after };
-        let (number, again) = (ctx.rng.next_u64(), ctx.now.mono);
-        self.listings.insert(number, Listing { command, place, voters, pages: BTreeMap::new(), again });
+        let (number, retry_at) = (ctx.rng.next_u64(), ctx.now.mono);
+        self.listings.insert(number, Listing { command, place, voters, pages: BTreeMap::new(), retry_at });
         self.advance_listings(ctx);
     }
 
-    /// Asks voters that said nothing yet.
+    /// Sends list requests that are due to the voters that have not responded.
     pub(super) fn advance_listings(&mut self, ctx: &Context) {
         let (now, commands) = (ctx.now.mono, &self.commands);
-        self.listings.retain(|_, listing| commands.is_open(listing.command));
-        for (number, listing) in self.listings.iter_mut().filter(|(_, listing)| listing.again <= now) {
-            listing.again = now + RETRY_AFTER;
+        self.listings.retain(|_, listing| commands.is_pending(listing.command));
+        for (number, listing) in self.listings.iter_mut().filter(|(_, listing)| listing.retry_at <= now) {
+            listing.retry_at = now + RETRY_AFTER;
             for node in listing.voters.nodes.iter().filter(|node| !listing.pages.contains_key(node)) {
                 let to = (*node != ctx.me).then_some(*node);
-                self.post.send(to, *number, RegisterBody::List(listing.place.clone()));
+                self.outbox.send(to, *number, RegisterBody::List(listing.place.clone()));
             }
         }
     }
 
-    pub(super) fn on_listed(
+    pub(super) fn on_list_response(
         &mut self,
         from: NodeId,
         number: u64,
         keys: Vec<(String, Ballot, bool)>,
-        is_more: bool,
+        has_more: bool,
     ) {
         let Some(listing) = self.listings.get_mut(&number) else { return };
-        listing.pages.insert(from, (keys, is_more));
-        if Quorum(&listing.voters.nodes).is_most(|node| listing.pages.contains_key(node))
+        listing.pages.insert(from, (keys, has_more));
+        if Quorum(&listing.voters.nodes).has_majority(|node| listing.pages.contains_key(node))
             && let Some(Listing { command, pages, .. }) = self.listings.remove(&number)
         {
-            let (keys, next) = merged(pages.into_values());
-            self.commands.answer(command, Ok(StoreOutcome::Keys(keys, next)));
+            let (keys, next) = merge_pages(pages.into_values());
+            self.commands.respond(command, Ok(StoreOutcome::Keys(keys, next)));
         }
     }
 }
 
-/// The keys that are there by the newest that any voter says, up to where all pages reach; and the last one
-/// that was looked at, where there are more.
-fn merged(pages: impl Iterator<Item = Page>) -> (Vec<String>, Option<String>) {
+/// Merges the voters' pages. Returns the keys whose newest version has a value, up to the last key that all
+/// pages cover, and that last key if more follow.
+fn merge_pages(pages: impl Iterator<Item = KeyPage>) -> (Vec<String>, Option<String>) {
     let (mut newest, mut end) = (BTreeMap::<String, (Ballot, bool)>::new(), None::<String>);
-    for (keys, is_more) in pages {
-        if is_more && let Some((last, ..)) = keys.last() {
+    for (keys, has_more) in pages {
+        if has_more && let Some((last, ..)) = keys.last() {
             end = Some(end.map_or(last.clone(), |end| end.min(last.clone())));
         }
-        for (key, ballot, is_there) in keys {
+        for (key, ballot, has_value) in keys {
             let known = newest.entry(key).or_default();
-            *known = (*known).max((ballot, is_there));
+            *known = (*known).max((ballot, has_value));
         }
     }
-    let reached = |key: &String| end.as_ref().is_none_or(|end| key <= end);
-    let there = newest.into_iter().filter(|(key, (_, is_there))| *is_there && reached(key));
-    (there.map(|(key, _)| key).collect(), end)
+    let is_covered = |key: &String| end.as_ref().is_none_or(|end| key <= end);
+    let present = newest.into_iter().filter(|(key, (_, has_value))| *has_value && is_covered(key));
+    (present.map(|(key, _)| key).collect(), end)
 }
 
 #[cfg(test)]
@@ -100,21 +101,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_newest_word_of_most_voters_tells_which_keys_there_are() {
-        let page = |keys: &[(&str, u64, bool)], is_more| {
-            let key = |(key, ballot, is_there): &(&str, u64, bool)| {
-                ((*key).to_owned(), Ballot(*ballot, 0), *is_there)
+    fn the_newest_ballot_in_a_quorum_determines_which_keys_exist() {
+        let page = |keys: &[(&str, u64, bool)], has_more| {
+            let key = |(key, ballot, has_value): &(&str, u64, bool)| {
+                ((*key).to_owned(), Ballot(*ballot, 0), *has_value)
             };
-            (keys.iter().map(key).collect(), is_more)
+            (keys.iter().map(key).collect(), has_more)
         };
         let one = page(&[("a", 1, true), ("b", 5, false), ("d", 1, true)], true);
         let other = page(&[("b", 4, true), ("c", 2, true), ("e", 2, true)], true);
-        let (keys, next) = merged([one.clone(), other].into_iter());
+        let (keys, next) = merge_pages([one.clone(), other].into_iter());
         assert_eq!(
             (keys, next),
             (vec!["a".to_owned(), "c".to_owned(), "d".to_owned()], Some("d".to_owned()))
         );
-        let (keys, next) = merged([one, page(&[], false)].into_iter());
+        let (keys, next) = merge_pages([one, page(&[], false)].into_iter());
         assert_eq!((keys.len(), next.as_deref()), (2, Some("d")));
     }
 }

@@ -1,23 +1,24 @@
-//! Stores that the replicas of a workload share. Each key is a register of its own: any node that runs the
-//! workload reads and writes it through most of the workload's [voters](crate::replica), without a leader
+//! Stores that the replicas of a workload share. Each key is an independent register. Any node that runs the
+//! workload reads and writes it through a quorum of the workload's [voters](crate::replica), without a leader
 //! (CASPaxos, Rystsov 2018). All operations on one key are linearizable.
 //!
 //! # Contract
 //!
-//! | input | gives |
+//! | input | output |
 //! |---|---|
-//! | [`Input::Store`](crate::Input::Store) | [`StoreEvent::Completed`] within the time that it names |
-//! | messages of other nodes, [`Registers::on_persisted`], the timer | letters, by [`Registers::poll_letter`] |
+//! | [`Input::Store`](crate::Input::Store) | [`StoreEvent::Completed`] within the request's timeout |
+//! | messages from other nodes, [`Registers::on_persisted`], the timer | messages, from [`Registers::poll_messages`] |
 //!
-//! An operation becomes [tasks](commands), one a key. The tasks that wait for one register are done together
-//! in one [round](round). Rounds [begin together](batching) while others are under way, and writes of a busy store
-//! [go through one voter](forwarding). Messages to one node go together in one letter.
+//! An operation is split into [tasks](commands), one per key. The tasks that are waiting for one register are
+//! executed together in one [round](round). New rounds are [batched](batching) while others are in progress,
+//! and writes to a busy store are [forwarded to one voter](forwarding). Messages to the same node are
+//! coalesced.
 //!
-//! `voters` decides which nodes vote, and `leases` hands over from one set to the next. A new voter, or one
-//! that lost its memory, [copies](copying) the data before it takes part.
+//! `voters` decides which nodes vote, and `leases` hands over from one voter set to the next. A new voter, or
+//! one that lost its state, [copies](copying) the data before it votes.
 
 mod batching;
-mod cleaning;
+mod cleanup;
 mod commands;
 mod copying;
 mod draft;
@@ -38,13 +39,13 @@ use crate::durability::roster::Usage;
 use crate::exclusive::Change;
 use crate::io::{BatchId, CommandId};
 use crate::register::{Place, RegisterBody, RegisterMessage, StoreOperation, StoreOutcome, StoreRequest};
-use crate::replica::plan::Copied;
-use crate::replica::post::Post;
+use crate::replica::outbox::RegisterOutbox;
+use crate::replica::plan::CopyResult;
 use crate::replica::{self, Digest, Replica};
 use batching::Batching;
 use commands::Commands;
-use copying::{Copying, Sessions};
-use draft::{Act, Work};
+use copying::{CopySessions, CopyState};
+use draft::{Act, TaskWork};
 use forwarding::Coordinators;
 use listing::Listing;
 use orbweave_model::{Mono, NodeId, UploadId, Wall, WorkloadName};
@@ -52,64 +53,64 @@ use proposals::Proposals;
 use rand::Rng;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
-use view::{Since, View};
+use view::{StoreCreation, View};
 
-/// Voters that do not answer are asked again after this.
+/// Delay before a request is resent to voters that have not responded.
 const RETRY_AFTER: Duration = Duration::from_millis(500);
-/// Where some voter does not hold a deletion, nothing is forgotten for so long.
-const CLEAN_AGAIN: Duration = Duration::from_secs(60);
+/// How long the removal of tombstones pauses after a voter failed to acknowledge a deletion.
+const CLEANUP_RETRY_DELAY: Duration = Duration::from_secs(60);
 
-/// What the driver, or a simulator, shall do about shared stores.
+/// An output of the shared stores for the driver or simulator.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum StoreOutput {
-    /// The answer to an operation.
+    /// The response to an operation.
     Answered {
-        /// Which.
+        /// ID of the operation.
         id: CommandId,
-        /// What came of it, or why not, in words.
+        /// The result, or an error message.
         result: Result<StoreOutcome, String>,
     },
 }
 
-/// The shared stores, as this node uses and keeps them.
+/// This node's state for shared stores, both as a proposer and as a voter.
 #[derive(Debug)]
 pub(crate) struct Registers {
-    /// The time when this life of the node began.
-    started: Wall,
-    /// What this life of the node calls itself where it writes, and how often it wrote: its marks.
-    writer: u64,
-    marks: u64,
+    /// Time at which this node's process started.
+    started_at: Wall,
+    /// Random ID of this process as a writer. A write mark consists of this ID and the value of `write_seq`.
+    writer_id: u64,
+    write_seq: u64,
     commands: Commands,
     batching: Batching,
     coordinators: Coordinators,
     proposals: Proposals,
     listings: BTreeMap<u64, Listing>,
-    /// What this node keeps.
+    /// This node's replica of each workload's stores.
     replicas: BTreeMap<WorkloadName, Replica>,
-    copies: BTreeMap<WorkloadName, Copying>,
-    copied: Vec<(WorkloadName, Copied)>,
-    sessions: Sessions,
+    copies: BTreeMap<WorkloadName, CopyState>,
+    copy_results: Vec<(WorkloadName, CopyResult)>,
+    copy_sessions: CopySessions,
     /// The objects that no voter had during the last copy.
-    lost: BTreeMap<WorkloadName, Vec<(replica::Key, UploadId)>>,
+    lost_uploads: BTreeMap<WorkloadName, Vec<(replica::Key, UploadId)>>,
     /// Nodes that addressed a previous voter set.
-    outdated: BTreeSet<(NodeId, WorkloadName)>,
-    next_cleaning: Mono,
-    /// Where the next look at each workload's registers begins.
-    cleaned: BTreeMap<WorkloadName, replica::Key>,
-    /// Registers without a value stay until then.
-    forget_after: Mono,
-    post: Post,
+    outdated_peers: BTreeSet<(NodeId, WorkloadName)>,
+    next_cleanup: Mono,
+    /// For each workload, the key after which the next cleanup scan continues.
+    cleanup_cursors: BTreeMap<WorkloadName, replica::Key>,
+    /// Time before which no tombstones are removed.
+    keep_tombstones_until: Mono,
+    outbox: RegisterOutbox,
     outputs: VecDeque<StoreEvent>,
 }
 
 impl Registers {
-    /// Of a node that starts now.
+    /// Creates the state for a node that is starting.
     pub fn new(ctx: &mut Context) -> Self {
         Self {
-            started: ctx.wall(),
-            writer: ctx.rng.next_u64(),
-            marks: 0,
+            started_at: ctx.wall(),
+            writer_id: ctx.rng.next_u64(),
+            write_seq: 0,
             commands: Commands::default(),
             batching: Batching::default(),
             coordinators: Coordinators::default(),
@@ -117,43 +118,44 @@ impl Registers {
             listings: BTreeMap::new(),
             replicas: BTreeMap::new(),
             copies: BTreeMap::new(),
-            copied: Vec::new(),
-            sessions: Sessions::default(),
-            lost: BTreeMap::new(),
-            outdated: BTreeSet::new(),
-            next_cleaning: Mono(0),
-            cleaned: BTreeMap::new(),
-            forget_after: Mono(0),
-            post: Post::default(),
+            copy_results: Vec::new(),
+            copy_sessions: CopySessions::default(),
+            lost_uploads: BTreeMap::new(),
+            outdated_peers: BTreeSet::new(),
+            next_cleanup: Mono(0),
+            cleanup_cursors: BTreeMap::new(),
+            keep_tombstones_until: Mono(0),
+            outbox: RegisterOutbox::default(),
             outputs: VecDeque::new(),
         }
     }
 
-    /// Starts an operation. The end of an upload comes with the nodes that have its bytes.
-    pub fn operate(
+    /// Starts an operation. For the commit of an upload, `holders` lists the nodes that have the object's
+    /// bytes.
+    pub fn start_operation(
         &mut self,
         ctx: &mut Context,
         view: &View<'_>,
         id: CommandId,
         (request, holders): (StoreRequest, Option<Vec<NodeId>>),
     ) {
-        let StoreRequest { workload, store, operation, within } = request;
-        let store = store_id(&store, view.others.since(&workload));
-        let deadline = ctx.now.mono + within;
+        let StoreRequest { workload, store, operation, within: timeout } = request;
+        let store = store_id(&store, view.lookup.stores_created(&workload));
+        let deadline = ctx.now.mono + timeout;
         if let StoreOperation::Keys(after) = operation {
-            self.commands.begin_list(id, deadline);
-            self.list(ctx, view, id, (workload, store, after.unwrap_or_default()));
+            self.commands.start_list(id, deadline);
+            self.start_listing(ctx, view, id, (workload, store, after.unwrap_or_default()));
         } else {
-            for (key, task) in self.commands.begin(id, (operation, holders), deadline) {
+            for (key, task) in self.commands.start(id, (operation, holders), deadline) {
                 let register = (workload.clone(), (store.clone(), key));
-                self.batching.add(ctx.now.mono, task.work == Work::Own(Act::Get), register.clone());
+                self.batching.add(ctx.now.mono, task.work == TaskWork::Local(Act::Get), register.clone());
                 self.proposals.add(register, task);
             }
         }
-        self.settle(ctx, view);
+        self.process_pending(ctx, view);
     }
 
-    /// A letter of another node.
+    /// Handles register messages from another node.
     pub fn handle_messages(
         &mut self,
         ctx: &mut Context,
@@ -164,7 +166,7 @@ impl Registers {
         for message in messages {
             self.handle_message(ctx, view, from, message);
         }
-        self.settle(ctx, view);
+        self.process_pending(ctx, view);
     }
 
     fn handle_message(&mut self, ctx: &mut Context, view: &View<'_>, from: NodeId, message: RegisterMessage) {
@@ -180,95 +182,102 @@ impl Registers {
             | RegisterBody::Promised(..)
             | RegisterBody::Accepted
             | RegisterBody::Answered(_)
-            | RegisterBody::Refused(_) => self.on_answer(ctx, view, from, round, body),
+            | RegisterBody::Refused(_) => self.on_response(ctx, view, from, round, body),
             RegisterBody::Forward(place, forwarded) => {
                 self.on_forwarded(ctx, view, (from, round), (place, forwarded))
             }
-            RegisterBody::Listed(keys, is_more) => self.on_listed(from, round, keys, is_more),
+            RegisterBody::Listed(keys, is_more) => self.on_list_response(from, round, keys, is_more),
             RegisterBody::Copied(page, highest, is_more) => {
-                self.on_copied(ctx, (from, round), (page, highest, is_more));
+                self.on_legacy_page(ctx, (from, round), (page, highest, is_more));
             }
         }
     }
 
-    /// Begins what is ready, does what this node has to say to itself, and hands answers over.
-    fn settle(&mut self, ctx: &mut Context, view: &View<'_>) {
+    /// Starts the rounds that are ready, delivers this node's messages to itself, and emits the results of
+    /// completed operations.
+    fn process_pending(&mut self, ctx: &mut Context, view: &View<'_>) {
         loop {
-            if let Some(message) = self.post.next_own() {
+            if let Some(message) = self.outbox.poll_loopback() {
                 self.handle_message(ctx, view, ctx.me, message);
             } else if let Some((batch, registers)) = self.batching.take_ready(ctx.now.mono) {
                 if !batch.0 {
-                    self.coordinators.note_writes(ctx.now.mono, registers.iter());
+                    self.coordinators.record_writes(ctx.now.mono, registers.iter());
                 }
-                registers.iter().for_each(|register| self.begin_round(ctx, view, register, Some(batch)));
+                registers.iter().for_each(|register| self.start_next_round(ctx, view, register, Some(batch)));
             } else {
                 break;
             }
         }
-        for ((node, round), results) in self.commands.take_done() {
+        for ((node, round), results) in self.commands.take_forwarded_results() {
             let results = results.into_iter().map(|result| result.map_err(|error| error.to_string()));
-            self.post.send(Some(node), round, RegisterBody::Answered(results.collect()));
+            self.outbox.send(Some(node), round, RegisterBody::Answered(results.collect()));
         }
-        let answers = self.commands.take_answers().into_iter();
-        self.outputs.extend(answers.map(|(id, result)| StoreEvent::Completed { id, result }));
+        let responses = self.commands.take_responses().into_iter();
+        self.outputs.extend(responses.map(|(id, result)| StoreEvent::Completed { id, result }));
     }
 
-    /// Asks again, gives up, and removes what is deleted, as far as that is due.
+    /// Performs the retries, timeouts and cleanup that are due.
     pub fn advance(&mut self, ctx: &mut Context, view: &View<'_>) {
         self.commands.expire(ctx.now.mono);
         self.advance_rounds(ctx, view);
         self.advance_listings(ctx);
         self.advance_copies(ctx);
-        self.clean(ctx, view);
-        self.settle(ctx, view);
+        self.run_cleanup(ctx, view);
+        self.process_pending(ctx, view);
     }
 
-    /// When something is due.
-    pub fn due(&self) -> Option<Mono> {
-        let listings = self.listings.values().map(Listing::due).min();
-        let copies = self.copies.values().map(Copying::due).min();
-        let cleaning = (!self.replicas.is_empty()).then_some(self.next_cleaning);
-        let parts =
-            [self.commands.due(), self.batching.due(), self.proposals.due(), listings, copies, cleaning];
+    /// Returns the time of the next scheduled action.
+    pub fn next_due(&self) -> Option<Mono> {
+        let listings = self.listings.values().map(Listing::next_due).min();
+        let copies = self.copies.values().map(CopyState::next_due).min();
+        let cleaning = (!self.replicas.is_empty()).then_some(self.next_cleanup);
+        let parts = [
+            self.commands.next_due(),
+            self.batching.next_due(),
+            self.proposals.next_due(),
+            listings,
+            copies,
+            cleaning,
+        ];
         parts.into_iter().flatten().min()
     }
 
-    /// A batch is durable, and so is what waited for it.
+    /// Handles a batch that has become durable, and sends the responses that were waiting for it.
     pub fn on_persisted(&mut self, ctx: &mut Context, view: &View<'_>, batch: BatchId) {
         self.on_copies_persisted(ctx, batch);
-        if self.post.on_persisted(batch) {
-            self.settle(ctx, view);
+        if self.outbox.on_persisted(batch) {
+            self.process_pending(ctx, view);
         }
     }
 
-    /// The next letter, with all that is to be told to one node.
-    pub fn poll_letter(&mut self) -> Option<(NodeId, Vec<RegisterMessage>)> {
-        self.post.poll_letter()
+    /// Returns the next group of outgoing messages and its recipient.
+    pub fn poll_messages(&mut self) -> Option<(NodeId, Vec<RegisterMessage>)> {
+        self.outbox.poll_messages()
     }
 
-    /// The next message about a copy.
+    /// Returns the next outgoing message of the copy protocol.
     pub fn poll_copy(&mut self) -> Option<(NodeId, Extension)> {
-        self.post.poll_copy()
+        self.outbox.poll_copy()
     }
 
-    /// The next thing for the driver to do.
+    /// Returns the next event for the driver.
     pub fn poll_event(&mut self) -> Option<StoreEvent> {
         self.outputs.pop_front()
     }
 
-    /// The copies that have finished or caught up since the last call.
-    pub fn take_copied(&mut self) -> Vec<(WorkloadName, Copied)> {
-        std::mem::take(&mut self.copied)
+    /// Returns the copies that have finished or caught up since the last call.
+    pub fn take_copy_results(&mut self) -> Vec<(WorkloadName, CopyResult)> {
+        std::mem::take(&mut self.copy_results)
     }
 
-    /// The nodes that have addressed a previous voter set since the last call.
-    pub fn take_outdated(&mut self) -> BTreeSet<(NodeId, WorkloadName)> {
-        std::mem::take(&mut self.outdated)
+    /// Returns the nodes that have addressed a previous voter set since the last call.
+    pub fn take_outdated_peers(&mut self) -> BTreeSet<(NodeId, WorkloadName)> {
+        std::mem::take(&mut self.outdated_peers)
     }
 
-    /// The size of each of a workload's current stores here.
+    /// Returns the local size of each of a workload's current stores.
     pub fn usage(&self, workload: &WorkloadName, since: Wall) -> Vec<Usage> {
-        let suffix = store_id("", Since::Time(since));
+        let suffix = store_id("", StoreCreation::Time(since));
         let stores = self.replicas.get(workload).into_iter().flat_map(Replica::usage);
         let usage = |(store, keys, bytes): (&str, u64, u64)| {
             Some(Usage { store: store.strip_suffix(&suffix)?.to_owned(), keys, bytes })
@@ -280,41 +289,41 @@ impl Registers {
         self.replicas.get(workload).map(Replica::digest).unwrap_or_default()
     }
 
-    /// The memory that all replicas take.
-    pub fn memory(&self) -> u64 {
-        self.replicas.values().map(Replica::memory).sum()
+    /// Returns the estimated memory usage of all local replicas, in bytes.
+    pub fn memory_bytes(&self) -> u64 {
+        self.replicas.values().map(Replica::memory_bytes).sum()
     }
 
-    /// Whether this node has any data of a workload.
+    /// Returns whether this node has any data of a workload.
     pub fn has_data(&self, workload: &WorkloadName) -> bool {
         self.replicas.get(workload).is_some_and(|replica| replica.usage().next().is_some())
     }
 
-    /// How many keys, and bytes, this node keeps for a workload.
+    /// Returns the number of keys and bytes that this node stores for a workload.
     pub fn size(&self, workload: &WorkloadName) -> Option<(usize, u64)> {
         self.replicas.get(workload).map(Replica::size)
     }
 }
 
-/// A store as voters know it. One that was deleted for good, and made anew, is another one: a voter that was away
-/// meanwhile may still hold the first.
-fn store_id(store: &str, since: Since) -> String {
-    if let Since::Time(since) = since { format!("{store}@{}", since.0) } else { store.to_owned() }
+/// Returns the ID under which voters know a store. It includes the creation time, because a voter that was
+/// offline may still hold an earlier store with the same name that was since deleted.
+fn store_id(store: &str, since: StoreCreation) -> String {
+    if let StoreCreation::Time(since) = since { format!("{store}@{}", since.0) } else { store.to_owned() }
 }
 
-/// Whether a voter that knows this of a workload's stores has to do with one.
-fn is_current(store: &str, since: Since) -> bool {
+/// Returns whether a store ID belongs to the workload's current stores, whose creation time is `since`.
+fn is_current(store: &str, since: StoreCreation) -> bool {
     match since {
-        Since::Unknown => true,
-        Since::Deleted => false,
-        Since::Time(_) => store.ends_with(&store_id("", since)),
+        StoreCreation::Unknown => true,
+        StoreCreation::Deleted => false,
+        StoreCreation::Time(_) => store.ends_with(&store_id("", since)),
     }
 }
 
-/// A register: of whom, and which.
-type Register = (WorkloadName, replica::Key);
+/// Identifies a register by its workload, store and key.
+type RegisterId = (WorkloadName, replica::Key);
 
-fn place((workload, (store, key)): &Register, change: Change) -> Place {
+fn register_address((workload, (store, key)): &RegisterId, change: Change) -> Place {
     Place { workload: workload.clone(), change, store: store.clone(), key: key.clone() }
 }
 

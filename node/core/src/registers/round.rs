@@ -1,26 +1,27 @@
-//! One round on a register: reading what most voters hold, or writing it, in two steps. It answers what it
-//! is to do next, and sends nothing itself.
+//! The state of one CASPaxos round on a register: a quorum read, or a two-phase write. A round only evaluates
+//! responses, and sends no messages itself.
 //!
-//! A write is prepared first: most voters promise to take part in no lower ballot, and say what they hold.
-//! The newest of that is the register; what is made of it goes to all voters, and is done once most of them
-//! hold it. Each write leaves a mark. If another node came between, the next attempt finds the mark of the
-//! one before, or knows that it had no effect.
+//! A write starts with the prepare phase, in which a quorum of voters promises to reject lower ballots and
+//! reports its contents. The newest of these is the register's current state. The updated contents go to all
+//! voters, and the write is complete once a quorum has accepted them. Each write leaves a mark. After a
+//! conflict with another proposer, the next attempt either finds the previous attempt's mark or can conclude
+//! that it had no effect.
 
-use super::batching::Batch;
+use super::batching::RoundBatch;
 use super::commands::{Task, indeterminate};
-use super::draft::{Act, Piece, Result, Work};
+use super::draft::{Act, Piece, Result, TaskWork};
 use super::view::Voters;
 use crate::common::Quorum;
 use crate::register::{Ballot, Content, WRITERS_MAX};
 use orbweave_model::{Mono, NodeId};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What a round waits for.
+/// The phase of a round, with the responses received so far.
 #[derive(Debug)]
 pub(super) enum Stage {
-    /// The next attempt.
-    Pausing,
-    /// Another node that does it.
+    /// Waiting for the backoff before the next attempt.
+    BackingOff,
+    /// Waiting for the coordinator to which the tasks were forwarded.
     Forwarded(NodeId),
     Reading(BTreeMap<NodeId, (Ballot, Content)>),
     Preparing(Ballot, BTreeMap<NodeId, (Ballot, Content, u64)>),
@@ -30,211 +31,221 @@ pub(super) enum Stage {
 #[derive(Debug)]
 pub(super) struct Accepting {
     pub ballot: Ballot,
-    /// Promised with it, for the next write of this node.
-    pub next: Option<Ballot>,
+    /// The ballot that is promised along with this write, for this node's next write.
+    pub next_ballot: Option<Ballot>,
     pub content: Content,
-    /// What the store holds.
-    pub bytes: u64,
-    pub done: BTreeSet<NodeId>,
-    /// What comes of each act of each task.
+    /// Size of the store in bytes.
+    pub store_bytes: u64,
+    pub accepted_by: BTreeSet<NodeId>,
+    /// The result of each operation of each task.
     pub results: Vec<Vec<Result<Piece>>>,
 }
 
-/// A write that may have been done.
+/// A write attempt that may have taken effect.
 #[derive(Debug)]
 struct Attempt {
     mark: (u64, u64),
-    /// The number of writes with it.
-    number: u64,
+    /// The register's write count including this attempt.
+    write_count: u64,
     results: Vec<Vec<Result<Piece>>>,
 }
 
 #[derive(Debug)]
 pub(super) struct Round {
-    /// Of this stage.
-    pub number: u64,
+    /// ID of the round. It changes with each stage.
+    pub id: u64,
     pub voters: Voters,
     pub stage: Stage,
-    /// None where it removes what is deleted.
+    /// The tasks to execute. Empty if the round removes a tombstone.
     pub tasks: Vec<Task>,
-    /// With which others it began.
-    pub batch: Option<Batch>,
+    /// The batch in which the round was started.
+    pub batch: Option<RoundBatch>,
     attempts: Vec<Attempt>,
-    refused: BTreeMap<NodeId, Ballot>,
-    /// Whether all voters were asked, and not just enough of them.
-    pub asked_all: bool,
-    /// When the write was prepared that is on its way.
-    pub begun: Option<Mono>,
-    /// When it is to go on, though nobody answers.
+    refusals: BTreeMap<NodeId, Ballot>,
+    /// Whether all voters were queried, rather than only a quorum.
+    pub queried_all: bool,
+    /// Start of the prepare phase of the write in progress.
+    pub prepare_started_at: Option<Mono>,
+    /// Time at which the current stage times out.
     pub due: Mono,
     pub failures: u32,
 }
 
-/// What became of the attempts before.
+/// The outcome of a round's earlier write attempts.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Fate {
-    /// None had an effect, nor will have one.
-    Nothing,
-    /// This came of it.
-    Done(Vec<Vec<Result<Piece>>>),
+pub(super) enum AttemptOutcome {
+    /// No attempt took effect, and none can take effect later.
+    NotApplied,
+    /// An attempt took effect, or may have, with these results.
+    Applied(Vec<Vec<Result<Piece>>>),
 }
 
 impl Round {
-    pub fn new(number: u64, voters: Voters, (tasks, batch): (Vec<Task>, Option<Batch>), now: Mono) -> Self {
+    pub fn new(
+        number: u64,
+        voters: Voters,
+        (tasks, batch): (Vec<Task>, Option<RoundBatch>),
+        now: Mono,
+    ) -> Self {
         let (attempts, refused) = (Vec::new(), BTreeMap::new());
         Self {
-            number,
+            id: number,
             voters,
-            stage: Stage::Pausing,
+            stage: Stage::BackingOff,
             tasks,
             batch,
             attempts,
-            refused,
-            asked_all: false,
-            begun: None,
+            refusals: refused,
+            queried_all: false,
+            prepare_started_at: None,
             due: now,
             failures: 0,
         }
     }
 
-    pub fn only_reads(&self) -> bool {
-        !self.tasks.is_empty() && self.tasks.iter().all(|task| task.work == Work::Own(Act::Get))
+    pub fn is_read_only(&self) -> bool {
+        !self.tasks.is_empty() && self.tasks.iter().all(|task| task.work == TaskWork::Local(Act::Get))
     }
 
-    /// Whether it removes what is deleted. Then all voters must hold the deletion.
-    pub fn cleans(&self) -> bool {
+    /// Returns whether the round removes a tombstone, which requires all voters to accept the deletion.
+    pub fn is_cleanup(&self) -> bool {
         self.tasks.is_empty()
     }
 
-    /// Whether it needs to know what the store holds now: objects are so large that one may fill it.
-    pub fn fills(&self) -> bool {
+    /// Returns whether the round needs the store's current size, because a single object can fill a
+    /// container.
+    pub fn needs_store_size(&self) -> bool {
         let is_change = |act: &Act| matches!(act, Act::Change(_));
         self.tasks.iter().any(|task| match &task.work {
-            Work::Own(act) => is_change(act),
-            Work::Forwarded(forwarded) => forwarded.acts.iter().any(is_change),
+            TaskWork::Local(act) => is_change(act),
+            TaskWork::Forwarded(forwarded) => forwarded.acts.iter().any(is_change),
         })
     }
 
-    /// The next stage begins.
-    pub fn enter(&mut self, stage: Stage, due: Mono) {
-        self.refused.clear();
+    /// Moves the round to `stage`, which times out at `due`.
+    pub fn enter_stage(&mut self, stage: Stage, due: Mono) {
+        self.refusals.clear();
         (self.stage, self.due) = (stage, due);
     }
 
-    /// Voters that did not answer yet.
-    pub fn silent(&self) -> Vec<NodeId> {
-        let has_answered = |node: &NodeId| {
-            self.refused.contains_key(node)
+    /// Returns the voters that have not responded in the current stage.
+    pub fn pending_voters(&self) -> Vec<NodeId> {
+        let has_responded = |node: &NodeId| {
+            self.refusals.contains_key(node)
                 || match &self.stage {
-                    Stage::Pausing | Stage::Forwarded(_) => true,
+                    Stage::BackingOff | Stage::Forwarded(_) => true,
                     Stage::Reading(held) => held.contains_key(node),
                     Stage::Preparing(_, promised) => promised.contains_key(node),
-                    Stage::Accepting(accepting) => accepting.done.contains(node),
+                    Stage::Accepting(accepting) => accepting.accepted_by.contains(node),
                 }
         };
-        self.voters.nodes.iter().copied().filter(|node| !has_answered(node)).collect()
+        self.voters.nodes.iter().copied().filter(|node| !has_responded(node)).collect()
     }
 
-    /// What most voters hold by the same ballot. None if that is not known, or not so.
-    pub fn agreed(&self) -> Option<&Content> {
+    /// Returns the contents that a quorum reported under the same ballot, or `None` if there is no such
+    /// quorum yet.
+    pub fn agreed_content(&self) -> Option<&Content> {
         let Stage::Reading(held) = &self.stage else { return None };
-        let is_most = |ballot: Ballot| {
-            Quorum(&self.voters.nodes).is_most(|node| held.get(node).is_some_and(|(of, _)| *of == ballot))
+        let has_quorum = |ballot: Ballot| {
+            Quorum(&self.voters.nodes)
+                .has_majority(|node| held.get(node).is_some_and(|(reported, _)| *reported == ballot))
         };
-        held.values().find(|(ballot, _)| is_most(*ballot)).map(|(_, content)| content)
+        held.values().find(|(ballot, _)| has_quorum(*ballot)).map(|(_, content)| content)
     }
 
-    /// Whether most voters said what they hold.
-    pub fn is_heard(&self) -> bool {
+    /// Returns whether a quorum has responded to the read.
+    pub fn has_read_quorum(&self) -> bool {
         let Stage::Reading(held) = &self.stage else { return false };
-        Quorum(&self.voters.nodes).is_most(|node| held.contains_key(node))
+        Quorum(&self.voters.nodes).has_majority(|node| held.contains_key(node))
     }
 
-    /// Whether most voters answered, and those that did not cannot make them agree.
-    pub fn differs(&self) -> bool {
+    /// Returns whether the read cannot reach agreement, regardless of the outstanding responses.
+    pub fn cannot_agree(&self) -> bool {
         let Stage::Reading(held) = &self.stage else { return false };
-        let missing = self.silent().len();
-        let count = |ballot: Ballot| held.values().filter(|(of, _)| *of == ballot).count();
-        let most = held.values().map(|(ballot, _)| count(*ballot)).max().unwrap_or(0);
-        most + missing < Quorum(&self.voters.nodes).size()
+        let missing = self.pending_voters().len();
+        let count = |ballot: Ballot| held.values().filter(|(reported, _)| *reported == ballot).count();
+        let largest_group = held.values().map(|(ballot, _)| count(*ballot)).max().unwrap_or(0);
+        largest_group + missing < Quorum(&self.voters.nodes).size()
     }
 
-    /// The newest content that any of most voters holds, once these have promised; and what the store holds.
-    pub fn promised(&self) -> Option<(Ballot, Content, u64)> {
+    /// Returns the round's ballot, the newest reported contents and the store's size, once a quorum has
+    /// promised.
+    pub fn prepare_result(&self) -> Option<(Ballot, Content, u64)> {
         let Stage::Preparing(ballot, promised) = &self.stage else { return None };
-        if !Quorum(&self.voters.nodes).is_most(|node| promised.contains_key(node)) {
+        if !Quorum(&self.voters.nodes).has_majority(|node| promised.contains_key(node)) {
             return None;
         }
-        // One voter that says too much does not fill the store.
+        // Use the minimum, so that one voter that overstates the size cannot make the store appear full.
         let bytes = promised.values().map(|(.., bytes)| *bytes).min().unwrap_or(0);
         let (_, content, _) = promised.values().max_by_key(|(ballot, ..)| *ballot)?;
         Some((*ballot, content.clone(), bytes))
     }
 
-    /// Whether most voters hold the newest content already.
-    pub fn is_held(&self) -> bool {
+    /// Returns whether a quorum already has the newest contents.
+    pub fn quorum_has_newest(&self) -> bool {
         let Stage::Preparing(_, promised) = &self.stage else { return false };
         let newest = promised.values().map(|(ballot, ..)| *ballot).max();
         let holds = |node: &NodeId| promised.get(node).map(|(ballot, ..)| *ballot) == newest;
-        newest.is_some() && Quorum(&self.voters.nodes).is_most(holds)
+        newest.is_some() && Quorum(&self.voters.nodes).has_majority(holds)
     }
 
-    /// What became of the attempts before, by what the register holds now.
-    pub fn fate(&self, content: &Content) -> Fate {
+    /// Determines the outcome of earlier attempts from the register's current contents.
+    pub fn earlier_outcome(&self, content: &Content) -> AttemptOutcome {
         let done = self.attempts.iter().find(|attempt| content.marks.contains(&attempt.mark));
         if let Some(attempt) = done {
-            return Fate::Done(attempt.results.clone());
+            return AttemptOutcome::Applied(attempt.results.clone());
         }
-        // So many others wrote since that its mark may have made room.
-        let is_forgotten = |attempt: &Attempt| {
-            let since = content.writes.saturating_sub(attempt.number);
+        // So many other nodes have written since that the attempt's mark may have been evicted.
+        let may_be_evicted = |attempt: &Attempt| {
+            let since = content.writes.saturating_sub(attempt.write_count);
             content.marks.len() == WRITERS_MAX && since >= WRITERS_MAX as u64
         };
-        if self.attempts.iter().any(is_forgotten) {
-            return Fate::Done(vec![vec![Err(indeterminate())]; self.tasks.len()]);
+        if self.attempts.iter().any(may_be_evicted) {
+            return AttemptOutcome::Applied(vec![vec![Err(indeterminate())]; self.tasks.len()]);
         }
-        Fate::Nothing
+        AttemptOutcome::NotApplied
     }
 
-    /// Whether any of it may be done already.
-    pub fn has_tried(&self) -> bool {
+    /// Returns whether an earlier attempt may have taken effect.
+    pub fn has_attempts(&self) -> bool {
         !self.attempts.is_empty()
     }
 
-    /// It may be done from now on.
-    pub fn attempt(&mut self, mark: (u64, u64), number: u64, results: Vec<Vec<Result<Piece>>>) {
-        self.attempts.push(Attempt { mark, number, results });
+    /// Records a write attempt, which may take effect from this point on.
+    pub fn record_attempt(&mut self, mark: (u64, u64), write_count: u64, results: Vec<Vec<Result<Piece>>>) {
+        self.attempts.push(Attempt { mark, write_count, results });
     }
 
-    /// Whether enough voters hold what was sent to them.
+    /// Returns whether enough voters have accepted the write: a quorum, or all of them for a cleanup.
     pub fn is_accepted(&self) -> bool {
         let Stage::Accepting(accepting) = &self.stage else { return false };
-        let holds = |node: &NodeId| accepting.done.contains(node);
-        if self.cleans() {
+        let holds = |node: &NodeId| accepting.accepted_by.contains(node);
+        if self.is_cleanup() {
             self.voters.nodes.iter().all(holds)
         } else {
-            Quorum(&self.voters.nodes).is_most(holds)
+            Quorum(&self.voters.nodes).has_majority(holds)
         }
     }
 
-    /// A voter refuses. Whether too many do.
-    pub fn refuse(&mut self, node: NodeId, ballot: Ballot) -> bool {
-        self.refused.insert(node, ballot);
-        let left = self.voters.nodes.len().saturating_sub(self.refused.len());
-        self.cleans() || left < Quorum(&self.voters.nodes).size()
+    /// Records a voter's refusal. Returns whether too many voters have refused for the stage to succeed.
+    pub fn record_refusal(&mut self, node: NodeId, ballot: Ballot) -> bool {
+        self.refusals.insert(node, ballot);
+        let remaining = self.voters.nodes.len().saturating_sub(self.refusals.len());
+        self.is_cleanup() || remaining < Quorum(&self.voters.nodes).size()
     }
 
-    /// Whether any voter refuses.
-    pub fn is_refused(&self) -> bool {
-        !self.refused.is_empty()
+    /// Returns whether any voter has refused.
+    pub fn has_refusals(&self) -> bool {
+        !self.refusals.is_empty()
     }
 
-    /// The ballot that the next attempt must exceed. What one voter alone says counts up to `credible`.
-    pub fn refused_at(&self, credible: u64) -> Ballot {
-        let refused = |node: &NodeId| self.refused.get(node).copied().unwrap_or_default();
+    /// Returns the ballot that the next attempt must exceed. A ballot that only a minority reports counts
+    /// only if it is at most `credible`.
+    pub fn ballot_to_exceed(&self, credible: u64) -> Ballot {
+        let refused = |node: &NodeId| self.refusals.get(node).copied().unwrap_or_default();
         let mut refused: Vec<Ballot> = self.voters.nodes.iter().map(refused).collect();
         refused.sort_unstable();
-        let by_most = refused.get(Quorum(&self.voters.nodes).size() - 1).copied().unwrap_or_default();
-        refused.into_iter().filter(|ballot| ballot.0 <= credible).max().unwrap_or_default().max(by_most)
+        let quorum_ballot = refused.get(Quorum(&self.voters.nodes).size() - 1).copied().unwrap_or_default();
+        refused.into_iter().filter(|ballot| ballot.0 <= credible).max().unwrap_or_default().max(quorum_ballot)
     }
 }

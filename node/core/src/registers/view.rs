@@ -1,56 +1,58 @@
-//! What registers ask of the rest of the node. They read it, and change nothing of it.
+//! The registers' read-only view of the rest of the node.
 
-use crate::durability::extension::Standing;
+use crate::durability::extension::SourceState;
 use crate::exclusive::Change;
 use orbweave_model::{NodeId, Wall, WorkloadName};
 use std::time::Duration;
 
-/// The rest of the node at this moment.
+/// A read-only snapshot of the node state that the registers need.
 pub(crate) struct View<'a> {
-    pub others: &'a dyn Others,
+    pub lookup: &'a dyn StoreLookup,
 }
 
 /// The voters of a workload's stores.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Voters {
-    /// By which change they came to vote.
+    /// The change that created this voter set.
     pub change: Change,
     pub nodes: Vec<NodeId>,
 }
 
-/// What a manifest says of a store.
+/// The limits that a manifest sets for a store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Terms {
-    /// Keys and values together.
+pub(crate) struct StoreLimits {
+    /// Maximum total size of keys and values, in bytes.
     pub bytes_max: u64,
-    /// How long a value stays.
-    pub lifetime: Option<Duration>,
+    /// Time after which a value expires.
+    pub ttl: Option<Duration>,
 }
 
-/// What is to be looked up.
-pub(crate) trait Others {
-    /// Who votes on a workload's stores now.
+/// Queries about the voters and settings of workloads' stores.
+pub(crate) trait StoreLookup {
+    /// Returns the current voters of a workload's stores.
     fn voters(&self, workload: &WorkloadName) -> Option<Voters>;
-    /// The change by which this node votes on them, if it does now.
-    fn votes_by(&self, workload: &WorkloadName) -> Option<Change>;
-    /// Whether a node may read and write shared stores.
-    fn may_use(&self, node: NodeId) -> bool;
-    /// This node's standing as the source of a copy from a voter set, and whether it has data of that set.
-    /// None if it must not be a source for that node.
-    fn as_source(&self, workload: &WorkloadName, to: NodeId, base: Change) -> Option<(Standing, bool)>;
-    /// Whether a released node may copy all that this one holds.
+    /// Returns the change that created the voter set in which this node currently votes for a workload's
+    /// stores, if any.
+    fn local_voter_set(&self, workload: &WorkloadName) -> Option<Change>;
+    /// Returns whether a node may read and write shared stores.
+    fn may_access_stores(&self, node: NodeId) -> bool;
+    /// Returns this node's voter status as the source of a copy from the voter set `base`, and whether it has
+    /// data of that set. Returns `None` if it must not serve a copy to `to`.
+    fn source_status(&self, workload: &WorkloadName, to: NodeId, base: Change)
+    -> Option<(SourceState, bool)>;
+    /// Returns whether a legacy node may copy all of this node's data for a workload.
     fn may_copy(&self, workload: &WorkloadName, node: NodeId) -> bool;
-    /// What its manifest says of one. None if it names none of this name.
-    fn terms(&self, workload: &WorkloadName, store: &str) -> Option<Terms>;
-    /// Whether others keep them in this node's place, and have all of them.
+    /// Returns the limits of a store, or `None` if the workload's manifest does not declare it.
+    fn store_limits(&self, workload: &WorkloadName, store: &str) -> Option<StoreLimits>;
+    /// Returns whether other voters have replaced this node for a workload's stores and have all the data.
     fn is_replaced(&self, workload: &WorkloadName) -> bool;
-    fn since(&self, workload: &WorkloadName) -> Since;
+    fn stores_created(&self, workload: &WorkloadName) -> StoreCreation;
 }
 
-/// When the stores of a workload came to be.
+/// The creation time of a workload's stores, if they exist.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Since {
-    /// Nothing is known of them: its specification may come again.
+pub(crate) enum StoreCreation {
+    /// The stores are unknown, but the workload's specification may still arrive.
     Unknown,
     Deleted,
     Time(Wall),

@@ -1,4 +1,5 @@
-//! The bytes of objects during a copy. A pass fetches every object that the indexes list when it starts.
+//! Fetches the bytes of objects during a copy. Each pass fetches every object that the indexes list when the
+//! pass starts.
 
 use super::plan::{CopyPlan, Stash};
 use crate::common::{Backoff, Quorum};
@@ -12,32 +13,35 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 const IN_FLIGHT_MAX: usize = 16;
-const RETRY: Backoff = Backoff { first: Duration::from_millis(200), longest: Duration::from_secs(5) };
-/// An object is lost after so many attempts in a row in which all voters reported it absent.
+const RETRY_BACKOFF: Backoff = Backoff { initial: Duration::from_millis(200), max: Duration::from_secs(5) };
+/// Number of consecutive attempts in which all voters must report an object absent before it is considered
+/// lost.
 const ABSENT_MAX: u32 = 6;
-/// A pass that takes less shows that the last one will be short too. After so many, the copy is ready anyway.
+/// A pass shorter than this indicates that the final pass will be short too, so the copy is ready. After
+/// `PASSES_MAX` passes, it is ready regardless.
 const SHORT_PASS: Duration = Duration::from_millis(500);
 const PASSES_MAX: u32 = 4;
-/// Between two passes, plus this much for each object: listing them takes the node's thread.
-const PAUSE: (Duration, Duration) = (Duration::from_millis(200), Duration::from_micros(50));
+/// Pause between two passes: a fixed part, and a part per object, because listing the objects blocks the
+/// node's thread.
+const PASS_PAUSE: (Duration, Duration) = (Duration::from_millis(200), Duration::from_micros(50));
 
-/// The local replica, and the newer registers that wait to be merged into it.
-type Local<'a> = (&'a Replica, &'a Stash);
+/// The local replica, and the newer registers that are waiting to be merged into it.
+type LocalData<'a> = (&'a Replica, &'a Stash);
 
 #[derive(Debug, Default)]
-pub(crate) struct Objects {
-    /// Uploads that are on this node's disk, or lost.
-    settled: BTreeSet<UploadId>,
+pub(crate) struct ObjectCopy {
+    /// Uploads that need no further fetch, because they are on this node's disk or lost.
+    resolved: BTreeSet<UploadId>,
     lost: Vec<(Key, UploadId)>,
     copied_bytes: u64,
-    /// By the time of the next attempt.
+    /// Objects to fetch, ordered by the time of the next attempt.
     waiting: BTreeMap<(Mono, Key), Attempts>,
     in_flight: BTreeMap<u64, (Key, Version, Attempts)>,
-    /// When the pass in progress started.
-    began: Option<Mono>,
+    /// Start time of the pass in progress.
+    pass_started_at: Option<Mono>,
     passes: u32,
     next_pass: Mono,
-    last: LastPass,
+    last_pass: LastPass,
     is_ready: bool,
 }
 
@@ -47,7 +51,7 @@ struct Attempts {
     absent: u32,
 }
 
-/// The pass over the final indexes.
+/// The state of the last pass, which runs over the final indexes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 enum LastPass {
     #[default]
@@ -57,10 +61,10 @@ enum LastPass {
     Done,
 }
 
-impl Objects {
-    /// The keys are complete.
-    pub fn begin_last_pass(&mut self) {
-        self.last = LastPass::Due;
+impl ObjectCopy {
+    /// Schedules the last pass. Called once all keys have been copied.
+    pub fn schedule_last_pass(&mut self) {
+        self.last_pass = LastPass::Due;
     }
 
     pub fn is_ready(&self) -> bool {
@@ -68,7 +72,7 @@ impl Objects {
     }
 
     pub fn is_complete(&self) -> bool {
-        self.last == LastPass::Done
+        self.last_pass == LastPass::Done
     }
 
     pub fn copied_bytes(&self) -> u64 {
@@ -79,17 +83,18 @@ impl Objects {
         self.lost
     }
 
-    /// The fetches to start now.
+    /// Advances the copy, and returns the fetches to start.
     pub fn advance(
         &mut self,
         ctx: &mut Context,
         (workload, plan): (&WorkloadName, &CopyPlan),
-        local: Local<'_>,
+        local: LocalData<'_>,
     ) -> Vec<ObjectFetch> {
         let now = ctx.now.mono;
-        let is_due = self.last == LastPass::NotYet && self.began.is_none() && now >= self.next_pass;
-        if is_due || self.last == LastPass::Due {
-            self.begin_pass(now, local);
+        let is_due =
+            self.last_pass == LastPass::NotYet && self.pass_started_at.is_none() && now >= self.next_pass;
+        if is_due || self.last_pass == LastPass::Due {
+            self.start_pass(now, local);
         }
         let mut fetches = Vec::new();
         while self.in_flight.len() < IN_FLIGHT_MAX
@@ -97,7 +102,8 @@ impl Objects {
         {
             let ((_, key), attempts) = next.remove_entry();
             // The object may have been replaced or deleted since the pass started.
-            let version = current(local, &key).filter(|version| !self.settled.contains(&version.upload));
+            let version =
+                newest_version(local, &key).filter(|version| !self.resolved.contains(&version.upload));
             let Some((version, container)) = version.zip(container_name(&key.0)) else { continue };
             let id = ctx.rng.next_u64();
             fetches.push(ObjectFetch {
@@ -113,75 +119,78 @@ impl Objects {
         }
         if self.waiting.is_empty()
             && self.in_flight.is_empty()
-            && let Some(began) = self.began.take()
+            && let Some(started_at) = self.pass_started_at.take()
         {
             self.passes += 1;
-            self.is_ready |= now.since(began) < SHORT_PASS || self.passes >= PASSES_MAX;
-            self.next_pass = now + PAUSE.0 + PAUSE.1.saturating_mul(self.settled.len() as u32);
-            if self.last == LastPass::Running {
-                self.last = LastPass::Done;
+            self.is_ready |= now.since(started_at) < SHORT_PASS || self.passes >= PASSES_MAX;
+            self.next_pass = now + PASS_PAUSE.0 + PASS_PAUSE.1.saturating_mul(self.resolved.len() as u32);
+            if self.last_pass == LastPass::Running {
+                self.last_pass = LastPass::Done;
             }
         }
         fetches
     }
 
-    fn begin_pass(&mut self, now: Mono, local @ (replica, stash): Local<'_>) {
+    fn start_pass(&mut self, now: Mono, local @ (replica, stash): LocalData<'_>) {
         let stashed = stash.keys().filter(|(store, _)| object::container_of(store).is_some());
         let is_missing = |key: &&Key| {
-            current(local, key).is_some_and(|version| {
+            newest_version(local, key).is_some_and(|version| {
                 let is_in_flight =
                     self.in_flight.values().any(|(_, other, _)| other.upload == version.upload);
-                !self.settled.contains(&version.upload) && !is_in_flight
+                !self.resolved.contains(&version.upload) && !is_in_flight
             })
         };
         let missing = replica.index_keys().chain(stashed).filter(is_missing);
         self.waiting = missing.map(|key| ((now, key.clone()), Attempts::default())).collect();
-        self.began = Some(now);
-        if self.last == LastPass::Due {
-            self.last = LastPass::Running;
+        self.pass_started_at = Some(now);
+        if self.last_pass == LastPass::Due {
+            self.last_pass = LastPass::Running;
         }
     }
 
-    /// Returns whether the fetch is one of this copy.
+    /// Handles the outcome of a fetch. Returns whether the fetch belongs to this copy.
     pub fn on_fetched(&mut self, ctx: &Context, plan: &CopyPlan, id: u64, outcome: &FetchOutcome) -> bool {
         let Some((key, version, attempts)) = self.in_flight.remove(&id) else { return false };
         let FetchOutcome::Failed { absent_on } = outcome else {
             self.copied_bytes = self.copied_bytes.saturating_add(version.size);
-            self.settled.insert(version.upload);
+            self.resolved.insert(version.upload);
             return true;
         };
-        // A majority stored it, so it is lost only if a majority lacks it.
-        let is_absent = Quorum(&plan.base.1).is_most(|voter| *voter == ctx.me || absent_on.contains(voter))
+        // A majority stored the object, so it is lost only if a majority lacks it.
+        let is_absent = Quorum(&plan.base.1)
+            .has_majority(|voter| *voter == ctx.me || absent_on.contains(voter))
             && plan.holders.iter().all(|holder| absent_on.contains(holder));
         let absent = if is_absent { attempts.absent + 1 } else { 0 };
         if absent >= ABSENT_MAX {
-            self.settled.insert(version.upload);
+            self.resolved.insert(version.upload);
             self.lost.push((key, version.upload));
         } else {
             let failed = attempts.failed.saturating_add(1);
-            self.waiting.insert((ctx.now.mono + RETRY.after(failed), key), Attempts { failed, absent });
+            self.waiting
+                .insert((ctx.now.mono + RETRY_BACKOFF.delay(failed), key), Attempts { failed, absent });
         }
         true
     }
 }
 
-/// How many lost objects have been neither replaced nor deleted since.
-pub(crate) fn still_listed(lost: &[(Key, UploadId)], replica: &Replica) -> u64 {
+/// Returns the number of lost objects that have not since been replaced or deleted.
+pub(crate) fn count_still_listed(lost: &[(Key, UploadId)], replica: &Replica) -> u64 {
     let stash = BTreeMap::new();
     let is_listed = |(key, upload): &&(Key, UploadId)| {
-        current((replica, &stash), key).is_some_and(|version| version.upload == *upload)
+        newest_version((replica, &stash), key).is_some_and(|version| version.upload == *upload)
     };
     lost.iter().filter(is_listed).count() as u64
 }
 
-/// The newest version of an object that is known here.
-fn current((replica, stash): Local<'_>, key: &Key) -> Option<Version> {
+/// Returns the newest locally known version of an object.
+fn newest_version((replica, stash): LocalData<'_>, key: &Key) -> Option<Version> {
     let stashed = stash.get(key).filter(|(ballot, ..)| *ballot > replica.ballot(key));
-    let content = stashed.map(|(_, content, _)| content).or_else(|| Some(replica.held(key)?.content))?;
+    let content =
+        stashed.map(|(_, content, _)| content).or_else(|| Some(replica.written_register(key)?.content))?;
     ObjectEntry::decode(content.value.as_ref().map(|value| value.as_slice())).ok()?.current
 }
 
-/// The container of an index, without the suffix that tells its incarnations apart.
+/// Returns the name of an index's container, without the suffix that distinguishes its incarnations.
 fn container_name(store: &str) -> Option<&str> {
     object::container_of(store)?.split('@').next()
 }

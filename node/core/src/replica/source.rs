@@ -1,101 +1,103 @@
-//! The progress of a copy from one voter: the page of keys being worked on, and the request in flight.
+//! The progress of a copy from one voter: the current page of keys, and the request in flight.
 
-use super::is_sound;
-use super::plan::{CopyPlan, Goal};
+use super::is_valid_content;
+use super::plan::{CopyGoal, CopyPlan};
 use crate::context::Context;
-use crate::durability::extension::{CopyMessage, Page, Standing};
+use crate::durability::extension::{CopyMessage, Page, SourceState};
 use crate::object;
 use crate::register::{Ballot, KEY_BYTES_MAX, RegisterBody, RegisterEntry};
-use crate::replica::post::Post;
-use crate::replica::{Key, size};
+use crate::replica::outbox::RegisterOutbox;
+use crate::replica::{Key, register_size};
 use orbweave_model::{Backoff, Mono, NodeId, WorkloadName};
 use rand::Rng;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// Between two requests for recent writes, and the same while writes are paused.
-pub(crate) const POLL: Duration = Duration::from_millis(200);
-pub(crate) const POLL_SOON: Duration = Duration::from_millis(10);
-/// Limits of the timeout of a request. It follows the time that responses take.
-const TIMEOUT: Backoff = Backoff { first: Duration::from_millis(500), longest: Duration::from_secs(8) };
-/// The registers of one request, beyond the first.
+/// Interval between requests for recent writes. `FAST_POLL_INTERVAL` applies while writes are paused.
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(200);
+pub(crate) const FAST_POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// Minimum and maximum request timeout. The timeout adapts to the observed response time.
+const TIMEOUT_RANGE: Backoff = Backoff { initial: Duration::from_millis(500), max: Duration::from_secs(8) };
+/// Size limit for the registers in one fetch, which always includes at least one.
 const FETCH_BYTES_MAX: u64 = 256 * 1024;
 
 #[derive(Debug)]
-pub(crate) struct Source {
-    /// Identifies it in the marks of registers.
+pub(crate) struct CopySource {
+    /// The bit that represents this source in the bitmasks of registers.
     pub bit: u16,
     pub session: u64,
-    /// The standing of a released node, which cannot report it.
-    pub legacy: Option<Standing>,
+    /// The voter status of a legacy node, which cannot report it.
+    pub legacy_status: Option<SourceState>,
     pub total_bytes: u64,
     pub copied_bytes: u64,
     nonce: u64,
     next_page: u64,
-    /// The last key listed, where a released node continues.
-    last: Option<Key>,
-    /// The keys of the last page that are not here yet, with their ballots and sizes.
+    /// The last key listed, after which a legacy node continues.
+    last_key: Option<Key>,
+    /// The keys of the last page that have not been copied yet, with their ballots and sizes.
     needed: BTreeMap<Key, (Ballot, u64)>,
     requested: Vec<Key>,
-    /// The end that the last page reported, and the last such end up to which all is here.
-    listed_end: Option<Standing>,
-    end: Option<Standing>,
-    /// When the request in flight was sent.
-    sent: Option<Mono>,
-    /// When the last response arrived.
-    received: Mono,
+    /// The voter status in the last page, if that page completed the listing. `synced_status` is the last
+    /// such status whose keys have all been copied.
+    listed_status: Option<SourceState>,
+    synced_status: Option<SourceState>,
+    /// Time at which the request in flight was sent.
+    sent_at: Option<Mono>,
+    /// Time at which the last response arrived.
+    received_at: Mono,
     timeout: Duration,
     due: Mono,
 }
 
-impl Source {
-    pub fn new(ctx: &mut Context, bit: u16, legacy: Option<Standing>) -> Self {
+impl CopySource {
+    pub fn new(ctx: &mut Context, bit: u16, legacy: Option<SourceState>) -> Self {
         Self {
             bit,
             session: ctx.rng.next_u64(),
-            legacy,
+            legacy_status: legacy,
             total_bytes: 0,
             copied_bytes: 0,
             nonce: 0,
             next_page: 0,
-            last: None,
+            last_key: None,
             needed: BTreeMap::new(),
             requested: Vec::new(),
-            listed_end: None,
-            end: None,
-            sent: None,
-            received: Mono(0),
-            timeout: TIMEOUT.first,
+            listed_status: None,
+            synced_status: None,
+            sent_at: None,
+            received_at: Mono(0),
+            timeout: TIMEOUT_RANGE.initial,
             due: ctx.now.mono,
         }
     }
 
-    /// The source's standing when this node last had all of its registers.
-    pub fn end(&self) -> Option<Standing> {
-        self.end
+    /// Returns the source's voter status at the last point at which this node had all of its registers.
+    pub fn synced_status(&self) -> Option<SourceState> {
+        self.synced_status
     }
 
-    pub fn due(&self) -> Mono {
+    pub fn next_due(&self) -> Mono {
         self.due
     }
 
-    /// Writes are paused, so the next request does not wait.
-    pub fn hurry(&mut self, now: Mono) {
-        if self.sent.is_none() {
+    /// Makes the next request due immediately, unless one is in flight. Called when writes are paused.
+    pub fn expedite(&mut self, now: Mono) {
+        if self.sent_at.is_none() {
             self.due = now;
         }
     }
 
-    /// The keys that it is expected to deliver soon.
+    /// Returns the keys that were requested from this source and have not timed out.
     pub fn requested(&self, now: Mono) -> &[Key] {
-        if self.sent.is_some() && now < self.due { &self.requested } else { &[] }
+        if self.sent_at.is_some() && now < self.due { &self.requested } else { &[] }
     }
 
     pub fn needs(&self, entry: &RegisterEntry) -> bool {
-        is_sound(&entry.content) && self.needed.contains_key(&(entry.store.clone(), entry.key.clone()))
+        is_valid_content(&entry.content)
+            && self.needed.contains_key(&(entry.store.clone(), entry.key.clone()))
     }
 
-    /// Returns whether it is the page that was requested.
+    /// Handles a page of keys. Returns whether it is the page that was requested.
     pub fn on_page(&mut self, now: Mono, page: Page) -> bool {
         if page.number != self.next_page || !self.needed.is_empty() {
             return false;
@@ -105,78 +107,84 @@ impl Source {
             .into_iter()
             .filter(|(_, key, ballot, _)| key.len() <= KEY_BYTES_MAX && *ballot != Ballot::default());
         self.needed = keys.map(|(store, key, ballot, bytes)| ((store, key), (ballot, bytes))).collect();
-        self.last = self.needed.last_key_value().map(|(key, _)| key.clone()).or(self.last.take());
+        self.last_key = self.needed.last_key_value().map(|(key, _)| key.clone()).or(self.last_key.take());
         (self.nonce, self.next_page) = (page.nonce, page.number + 1);
-        (self.listed_end, self.total_bytes) = (page.end, page.total_bytes);
-        self.on_entries(now);
+        (self.listed_status, self.total_bytes) = (page.end, page.total_bytes);
+        self.on_response(now);
         true
     }
 
-    /// The request in flight has its response.
-    pub fn on_entries(&mut self, now: Mono) {
-        if let Some(sent) = self.sent.take() {
-            self.timeout = (4 * now.since(sent)).max(self.timeout / 2).clamp(TIMEOUT.first, TIMEOUT.longest);
+    /// Records the response to the request in flight, and adapts the timeout.
+    pub fn on_response(&mut self, now: Mono) {
+        if let Some(sent) = self.sent_at.take() {
+            self.timeout =
+                (4 * now.since(sent)).max(self.timeout / 2).clamp(TIMEOUT_RANGE.initial, TIMEOUT_RANGE.max);
         }
-        (self.due, self.received) = (now, now);
+        (self.due, self.received_at) = (now, now);
     }
 
-    /// The page that a released node's response amounts to. None for a duplicate.
-    pub fn legacy_page(&self, entries: &[RegisterEntry], is_more: bool) -> Option<Page> {
+    /// Converts a legacy node's response to a page. Returns `None` for a duplicate.
+    pub fn legacy_page(&self, entries: &[RegisterEntry], has_more: bool) -> Option<Page> {
         let key = |entry: &RegisterEntry| (entry.store.clone(), entry.key.clone());
-        let is_duplicate = entries.first().is_some_and(|first| Some(key(first)) <= self.last);
-        let standing = self.legacy.filter(|_| !is_duplicate && self.listed_end.is_none())?;
+        let is_duplicate = entries.first().is_some_and(|first| Some(key(first)) <= self.last_key);
+        let standing = self.legacy_status.filter(|_| !is_duplicate && self.listed_status.is_none())?;
         let listed = |entry: &RegisterEntry| {
-            (entry.store.clone(), entry.key.clone(), entry.ballot, size(&key(entry), &entry.content))
+            (entry.store.clone(), entry.key.clone(), entry.ballot, register_size(&key(entry), &entry.content))
         };
-        let (keys, end) = (entries.iter().map(listed).collect(), (!is_more).then_some(standing));
+        let (keys, end) = (entries.iter().map(listed).collect(), (!has_more).then_some(standing));
         Some(Page { number: self.next_page, keys, end, ..Page::default() })
     }
 
-    /// Removes the listed keys that are here now.
-    pub fn drop_copied(&mut self, mut is_here: impl FnMut(&Key, Ballot) -> bool) {
+    /// Removes the keys for which `is_copied` returns `true` from the needed keys.
+    pub fn drop_copied(&mut self, mut is_copied: impl FnMut(&Key, Ballot) -> bool) {
         let mut copied = 0_u64;
         self.needed.retain(|key, (ballot, bytes)| {
-            let is_here = is_here(key, *ballot);
-            if is_here && object::container_of(&key.0).is_none() {
+            let is_copied = is_copied(key, *ballot);
+            if is_copied && object::container_of(&key.0).is_none() {
                 copied = copied.saturating_add(*bytes);
             }
-            !is_here
+            !is_copied
         });
         self.copied_bytes = self.copied_bytes.saturating_add(copied);
         if self.needed.is_empty() {
-            self.end = self.listed_end.or(self.end);
+            self.synced_status = self.listed_status.or(self.synced_status);
         }
     }
 
-    /// Sends the next request if it is due. `requested` are the keys that any source is about to deliver.
-    pub fn request(
+    /// Sends the next request if it is due. `requested` holds the keys that are already being fetched from
+    /// any source.
+    pub fn send_next_request(
         &mut self,
         now: Mono,
         (node, workload, plan): (NodeId, &WorkloadName, &CopyPlan),
         requested: &mut BTreeSet<Key>,
-        post: &mut Post,
+        outbox: &mut RegisterOutbox,
     ) {
-        if self.sent.is_some() && now < self.due {
+        if self.sent_at.is_some() && now < self.due {
             return;
         }
-        if self.sent.take().is_some() {
-            self.timeout = TIMEOUT.next(self.timeout);
+        if self.sent_at.take().is_some() {
+            self.timeout = TIMEOUT_RANGE.next(self.timeout);
         }
-        let pause = if matches!(plan.goal, Goal::Join(_)) { POLL_SOON } else { POLL };
-        let is_idle = self.needed.is_empty() && self.listed_end.is_some();
+        let pause = if matches!(plan.goal, CopyGoal::Join(_)) { FAST_POLL_INTERVAL } else { POLL_INTERVAL };
+        let is_idle = self.needed.is_empty() && self.listed_status.is_some();
         self.requested.clear();
-        self.due = now + POLL;
-        if self.legacy.is_some() {
-            if self.listed_end.is_some() {
+        self.due = now + POLL_INTERVAL;
+        if self.legacy_status.is_some() {
+            if self.listed_status.is_some() {
                 return;
             }
-            post.send(Some(node), self.session, RegisterBody::Copy(workload.clone(), self.last.clone()));
-        } else if is_idle && now < self.received + pause {
-            self.due = self.received + pause;
+            outbox.send(
+                Some(node),
+                self.session,
+                RegisterBody::Copy(workload.clone(), self.last_key.clone()),
+            );
+        } else if is_idle && now < self.received_at + pause {
+            self.due = self.received_at + pause;
             return;
         } else if self.needed.is_empty() {
             let scan = CopyMessage::Scan { base: plan.base.0, nonce: self.nonce, page: self.next_page };
-            post.send_copy((node, workload.clone(), self.session), scan, None);
+            outbox.send_copy((node, workload.clone(), self.session), scan, None);
         } else {
             let mut bytes = 0_u64;
             for (key, (_, size)) in self.needed.iter().filter(|(key, _)| !requested.contains(*key)) {
@@ -191,8 +199,8 @@ impl Source {
             }
             requested.extend(self.requested.iter().cloned());
             let fetch = CopyMessage::Fetch(self.requested.clone());
-            post.send_copy((node, workload.clone(), self.session), fetch, None);
+            outbox.send_copy((node, workload.clone(), self.session), fetch, None);
         }
-        (self.sent, self.due) = (Some(now), now + self.timeout);
+        (self.sent_at, self.due) = (Some(now), now + self.timeout);
     }
 }

@@ -1,8 +1,8 @@
-//! Three copies of every secret, whether a workload uses it or not.
+//! Replication of secrets: the mesh keeps three copies of every secret, whether or not a workload uses it.
 //!
-//! Each holder takes a [`Census`] of the other nodes' copies. If there are too few, it seals the value to the best
-//! candidates. If there are enough that rank before its own, it deletes a copy that it does not need. All nodes rank
-//! alike, so the first three holders never delete theirs.
+//! Each holder takes a [`Census`] of the other nodes' copies. If there are too few, it encrypts the value for
+//! the best candidates and sends it to them. If enough copies rank before its own, it deletes a copy that it
+//! does not need. All nodes use the same ranking, so the first three holders never delete theirs.
 
 use super::{Keep, Secrets};
 use crate::cordon::Service;
@@ -13,17 +13,20 @@ use minicbor::{Decode, Encode};
 use orbweave_model::{Hash, NodeId};
 use std::collections::BTreeSet;
 
-/// The best-ranked nodes of a zone that a census queries, and the most origins that it adds to them.
+/// Maximum number of a zone's best-ranked nodes that a census queries. Also the maximum number of origin
+/// nodes that it adds to them.
 const QUERIED_MAX: usize = 16;
 
-/// A message on a secret stream other than a [`Request`](super::Request). Released nodes close the stream.
+/// A message on a secret stream other than a [`Request`](super::Request). Older nodes close the stream when
+/// they receive one.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
-pub struct Control {
-    /// Requests a list of [`Inventory`].
+pub struct ControlMessage {
+    /// Requests the [`Inventory`] of each node in the given scope.
     #[n(20)]
-    pub census: Option<Extent>,
-    /// Requests that a copy is stored. The response is one byte if the copy is on the disk, and empty otherwise.
+    pub census: Option<CensusScope>,
+    /// Requests that the receiver store a copy. The response is one byte if the copy is on disk, and empty
+    /// otherwise.
     #[n(21)]
     pub copy: Option<SealedCopy>,
 }
@@ -31,70 +34,72 @@ pub struct Control {
 /// The nodes that a census covers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 #[cbor(index_only)]
-pub enum Extent {
+pub enum CensusScope {
     /// The queried node.
     #[n(0)]
     Node,
-    /// Its zone.
+    /// The queried node's zone.
     #[n(1)]
     Zone,
-    /// All zones that it has links to.
+    /// All zones to which the queried node has links.
     #[n(2)]
     Mesh,
 }
 
-/// A value on its way to a new holder. Gateways forward it and cannot read it.
+/// A secret's value, encrypted for a new holder. Gateways forward it but cannot read it.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
 pub struct SealedCopy {
     /// The new holder.
     #[n(0)]
     pub to: NodeId,
-    /// The secret.
+    /// The secret's name.
     #[n(1)]
     pub name: String,
-    /// The value, sealed to the new holder.
+    /// The value, encrypted for the new holder.
     #[n(2)]
     pub sealed: ByteVec,
 }
 
-/// The values on one node, by their hashes.
+/// The secret values on one node, identified by their hashes.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
 pub struct Inventory {
     /// The node.
     #[n(0)]
     pub node: NodeId,
-    /// Its name.
+    /// The node's name.
     #[n(1)]
     pub name: String,
-    /// Its zone.
+    /// The node's zone.
     #[n(2)]
     pub zone: String,
-    /// The values on its disk.
+    /// The values on the node's disk.
     #[n(3)]
     pub saved: BTreeSet<Hash>,
-    /// The values that it keeps however many copies exist: as their origin, or for a workload.
+    /// The values that the node keeps regardless of the number of copies, because it is their origin or a
+    /// workload needs them.
     #[n(4)]
     pub needed: BTreeSet<Hash>,
-    /// Whether it can store further values.
+    /// Whether the node can store further values.
     #[n(5)]
-    pub accepts: bool,
-    /// Whether the node is too old to report. It is assumed to have the values that were set on it.
+    pub accepts_copies: bool,
+    /// Whether the node's version is too old to report an inventory. It is then assumed to have the values
+    /// that were set on it.
     #[n(6)]
     pub is_assumed: bool,
 }
 
 /// The inventories of the nodes that responded.
 #[derive(Debug, Clone, Default)]
-pub struct Census(Vec<Site>);
+pub struct Census(Vec<CensusEntry>);
 
 #[derive(Debug, Clone)]
-struct Site {
+struct CensusEntry {
     inventory: Inventory,
-    /// Drained, and not for short maintenance: its copies do not count.
+    /// Whether the node is drained, other than for short maintenance. Its copies then do not count.
     is_leaving: bool,
-    /// Whether this node has verified its certificate. Values are sealed to no other nodes.
+    /// Whether this node has verified the node's certificate. Values are sent only to verified nodes.
     is_verified: bool,
     rank: Hash,
 }
@@ -102,100 +107,114 @@ struct Site {
 /// The effect on one secret of stopping a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Shortfall {
-    /// Copies that would remain.
+    /// Number of copies that would remain.
     pub other_copies: usize,
     /// Whether the mesh will make another copy.
     pub waiting_helps: bool,
 }
 
-impl Site {
-    fn counts(&self, value: &Hash) -> bool {
+impl CensusEntry {
+    fn has_counted_copy(&self, value: &Hash) -> bool {
         !self.is_leaving && self.inventory.saved.contains(value)
     }
 
     fn is_candidate(&self, value: &Hash) -> bool {
-        !self.is_leaving && self.inventory.accepts && !self.inventory.saved.contains(value)
+        !self.is_leaving && self.inventory.accepts_copies && !self.inventory.saved.contains(value)
     }
 
-    /// Nodes that need the value anyway come first, so that it reaches as few others as possible.
-    fn order(&self, value: &Hash) -> (bool, bool, Hash) {
+    /// Returns the sort key of a holder. Nodes that need the value anyway come first, so that it reaches as
+    /// few other nodes as possible.
+    fn sort_key(&self, value: &Hash) -> (bool, bool, Hash) {
         (self.is_leaving, !self.inventory.needed.contains(value), self.rank)
     }
 }
 
 impl Census {
-    /// The nodes that have a value on their disks, including drained ones.
+    /// Returns the nodes that have a value on disk, including drained nodes.
     pub fn holders(&self, value: Hash) -> impl Iterator<Item = &Inventory> {
-        self.0.iter().map(|site| &site.inventory).filter(move |inventory| inventory.saved.contains(&value))
+        self.0.iter().map(|entry| &entry.inventory).filter(move |inventory| inventory.saved.contains(&value))
     }
 
-    /// The copies that the mesh can keep with its present nodes.
-    pub fn wanted(&self, value: Hash) -> usize {
-        self.0.iter().filter(|site| site.counts(&value) || site.is_candidate(&value)).count().clamp(1, COPIES)
+    /// Returns the number of copies of a value that the mesh can keep with its current nodes.
+    pub fn target_copy_count(&self, value: Hash) -> usize {
+        self.0
+            .iter()
+            .filter(|entry| entry.has_counted_copy(&value) || entry.is_candidate(&value))
+            .count()
+            .clamp(1, COPIES)
     }
 
-    /// Whether all of them exist on nodes that are not leaving.
+    /// Returns whether the target number of copies exists on nodes that are not leaving.
     pub fn is_complete(&self, value: Hash) -> bool {
-        let copies = self.0.iter().filter(|site| site.counts(&value)).count();
-        copies >= COPIES || !self.0.iter().any(|site| site.is_candidate(&value))
+        let copies = self.0.iter().filter(|entry| entry.has_counted_copy(&value)).count();
+        copies >= COPIES || !self.0.iter().any(|entry| entry.is_candidate(&value))
     }
 
-    /// The nodes that get a copy now. They are in `home`, the zone where the value was set, while it has enough.
+    /// Returns the nodes that should receive a copy. Nodes in `home`, the zone where the value was set, are
+    /// preferred while it has enough of them.
     pub fn targets(&self, value: Hash, home: &str) -> Vec<NodeId> {
-        let mut chosen: Vec<&Site> = self.0.iter().filter(|site| site.counts(&value)).collect();
+        let mut chosen: Vec<&CensusEntry> =
+            self.0.iter().filter(|entry| entry.has_counted_copy(&value)).collect();
         let present = chosen.len();
         while chosen.len() < COPIES {
-            let is_new = |site: &&Site| chosen.iter().all(|other| other.rank != site.rank);
-            let preference = |site: &&Site| {
-                let Inventory { zone, needed, .. } = &site.inventory;
+            let is_new = |entry: &&CensusEntry| chosen.iter().all(|other| other.rank != entry.rank);
+            let preference = |entry: &&CensusEntry| {
+                let Inventory { zone, needed, .. } = &entry.inventory;
                 let in_zone = chosen.iter().filter(|other| other.inventory.zone == *zone).count();
-                (!needed.contains(&value), zone != home, in_zone, site.rank)
+                (!needed.contains(&value), zone != home, in_zone, entry.rank)
             };
             let candidates =
-                self.0.iter().filter(|site| site.is_verified && site.is_candidate(&value)).filter(is_new);
+                self.0.iter().filter(|entry| entry.is_verified && entry.is_candidate(&value)).filter(is_new);
             let Some(best) = candidates.min_by_key(preference) else { break };
             chosen.push(best);
         }
-        chosen[present..].iter().map(|site| site.inventory.node).collect()
+        chosen[present..].iter().map(|entry| entry.inventory.node).collect()
     }
 
-    /// Whether a node can delete its copy.
+    /// Returns whether `node` can delete its copy of a value.
     pub fn is_surplus(&self, value: Hash, node: NodeId) -> bool {
-        let Some(own) = self.site(node).filter(|own| !own.inventory.needed.contains(&value)) else {
+        let Some(own) = self.entry_for(node).filter(|own| !own.inventory.needed.contains(&value)) else {
             return false;
         };
-        let confirmed = self.0.iter().filter(|site| site.counts(&value) && !site.inventory.is_assumed);
-        confirmed.filter(|site| site.order(&value) < own.order(&value)).count() >= COPIES
+        let confirmed =
+            self.0.iter().filter(|entry| entry.has_counted_copy(&value) && !entry.inventory.is_assumed);
+        confirmed.filter(|entry| entry.sort_key(&value) < own.sort_key(&value)).count() >= COPIES
     }
 
-    /// None if stopping a node leaves as many copies as the other nodes can keep, and at least one.
+    /// Returns the effect on a value of stopping `node`, or `None` if at least one copy remains and the other
+    /// nodes have as many as they can keep.
     pub fn shortfall(&self, value: Hash, origin: NodeId, node: NodeId) -> Option<Shortfall> {
-        let own = self.site(node);
+        let own = self.entry_for(node);
         if !own.map_or(node == origin, |own| own.inventory.saved.contains(&value)) {
             return None;
         }
-        let others = || self.0.iter().filter(|site| site.inventory.node != node);
-        let other_copies = others().filter(|site| site.counts(&value)).count();
+        let others = || self.0.iter().filter(|entry| entry.inventory.node != node);
+        let other_copies = others().filter(|entry| entry.has_counted_copy(&value)).count();
         let has_source = self.holders(value).any(|holder| !holder.is_assumed);
         let waiting_helps =
-            other_copies < COPIES && has_source && others().any(|site| site.is_candidate(&value));
+            other_copies < COPIES && has_source && others().any(|entry| entry.is_candidate(&value));
         (waiting_helps || other_copies == 0).then_some(Shortfall { other_copies, waiting_helps })
     }
 
-    fn site(&self, node: NodeId) -> Option<&Site> {
-        self.0.iter().find(|site| site.inventory.node == node)
+    fn entry_for(&self, node: NodeId) -> Option<&CensusEntry> {
+        self.0.iter().find(|entry| entry.inventory.node == node)
     }
 }
 
 #[doc(hidden)]
 impl Secrets<'_> {
-    /// The same for all secrets, so that a census of a large zone queries few nodes.
+    /// Returns a node's rank as a holder. It is the same for all secrets, so that a census of a large zone
+    /// queries few nodes.
     fn rank(self, node: NodeId) -> Hash {
         Hash::of(&[&b"secret copies"[..], &node.0].concat())
     }
 
-    /// The nodes of this zone that a census queries. This node may be among them.
-    pub fn queried(self, zones: &[ZoneReport], is_reachable: impl Fn(NodeId) -> bool) -> BTreeSet<NodeId> {
+    /// Returns the nodes in this zone that a census queries, which may include this node.
+    pub fn nodes_to_query(
+        self,
+        zones: &[ZoneReport],
+        is_reachable: impl Fn(NodeId) -> bool,
+    ) -> BTreeSet<NodeId> {
         let is_usable = |node: &NodeId| {
             self.nodes.get(node).is_some_and(|info| !info.is_scheduled()) && is_reachable(*node)
         };
@@ -208,32 +227,33 @@ impl Secrets<'_> {
         ranked.into_iter().take(QUERIED_MAX).chain(origins).chain(gateways.filter(is_usable)).collect()
     }
 
-    /// This node's inventory.
+    /// Returns this node's inventory.
     pub fn inventory(self, name: String, saved: BTreeSet<Hash>) -> Inventory {
         let needed = self.stored().filter(|stored| stored.keep == Keep::Yes);
         Inventory {
             node: self.ctx.me,
             name,
-            zone: self.own.zone.clone(),
+            zone: self.own_info.zone.clone(),
             saved,
             needed: needed.filter_map(|stored| stored.secret.hash).collect(),
-            accepts: self.ctx.disk.writes() && !self.own.is_scheduled(),
+            accepts_copies: self.ctx.disk.is_writable() && !self.own_info.is_scheduled(),
             is_assumed: false,
         }
     }
 
-    /// The inventory of a node that is too old to report one.
+    /// Returns the assumed inventory of a node whose version is too old to report one.
     pub fn assumed_inventory(self, node: NodeId, name: String, zone: String) -> Inventory {
         let set_there =
             self.stored().filter(|stored| stored.secret.origin == node && stored.revoked.is_none());
         let saved: BTreeSet<Hash> = set_there.filter_map(|stored| stored.secret.hash).collect();
-        Inventory { node, name, zone, needed: saved.clone(), saved, accepts: false, is_assumed: true }
+        Inventory { node, name, zone, needed: saved.clone(), saved, accepts_copies: false, is_assumed: true }
     }
 
-    /// Evaluates inventories by this node's records. The first inventory of each node counts.
+    /// Builds a census from `inventories` and this node's records. Only the first inventory of each node is
+    /// used.
     pub fn census(self, inventories: Vec<Inventory>, zones: &[ZoneReport]) -> Census {
         let mut seen = BTreeSet::new();
-        let site = |mut inventory: Inventory| {
+        let entry = |mut inventory: Inventory| {
             let node = inventory.node;
             if self.authority.is_revoked(&node.into()) || !seen.insert(node) {
                 return None;
@@ -241,11 +261,11 @@ impl Secrets<'_> {
             let is_drained = self.catalogue.service(node) == Service::Drained;
             let is_verified =
                 self.nodes.contains_key(&node) || zones.iter().any(|zone| zone.gateways.contains(&node));
-            inventory.accepts &= !is_drained;
+            inventory.accepts_copies &= !is_drained;
             let is_leaving = is_drained && !self.catalogue.keeps_data(node);
-            Some(Site { inventory, is_leaving, is_verified, rank: self.rank(node) })
+            Some(CensusEntry { inventory, is_leaving, is_verified, rank: self.rank(node) })
         };
-        Census(inventories.into_iter().filter_map(site).collect())
+        Census(inventories.into_iter().filter_map(entry).collect())
     }
 }
 
@@ -255,9 +275,10 @@ mod tests {
 
     const VALUE: Hash = Hash([7; 32]);
 
-    /// Nodes in order of rank: a zone, and `h` for a holder, `n` for needed, `l` for leaving, `a` for assumed.
+    /// Builds a census from nodes in order of rank, each given as a zone and flags: `h` for holder, `n` for
+    /// needed, `l` for leaving, `a` for assumed.
     fn census(nodes: &[(&str, &str)]) -> Census {
-        let site = |(number, (zone, flags)): (u8, &(&str, &str))| {
+        let entry = |(number, (zone, flags)): (u8, &(&str, &str))| {
             let set = |flag| flags.contains(flag).then_some(VALUE).into_iter().collect();
             let inventory = Inventory {
                 node: node(number),
@@ -265,12 +286,17 @@ mod tests {
                 zone: (*zone).to_owned(),
                 saved: set('h'),
                 needed: set('n'),
-                accepts: !flags.contains('a'),
+                accepts_copies: !flags.contains('a'),
                 is_assumed: flags.contains('a'),
             };
-            Site { inventory, is_leaving: flags.contains('l'), is_verified: true, rank: Hash([number; 32]) }
+            CensusEntry {
+                inventory,
+                is_leaving: flags.contains('l'),
+                is_verified: true,
+                rank: Hash([number; 32]),
+            }
         };
-        Census((0..).zip(nodes).map(site).collect())
+        Census((0..).zip(nodes).map(entry).collect())
     }
 
     fn node(number: u8) -> NodeId {
@@ -287,7 +313,7 @@ mod tests {
         assert_eq!(targets(&[("b", ""), ("b", ""), ("c", ""), ("a", "hn")]), [0, 2]);
         assert_eq!(targets(&[("a", "l"), ("a", "hl"), ("a", "h"), ("a", "h"), ("a", "")]), [4]);
         assert_eq!(targets(&[("a", ""), ("a", "h"), ("a", "h"), ("b", "h")]), [0; 0]);
-        assert_eq!(census(&[("a", "h"), ("a", ""), ("a", "l"), ("a", "a")]).wanted(VALUE), 2);
+        assert_eq!(census(&[("a", "h"), ("a", ""), ("a", "l"), ("a", "a")]).target_copy_count(VALUE), 2);
     }
 
     #[test]

@@ -1,9 +1,10 @@
-//! Secrets: who may have which, and whom to ask for one.
+//! Secrets: access control, and the routing of requests for their values.
 //!
-//! An operator's record names each value by a salted hash. The value is on the node where it was set, and on those that
-//! may run a workload which names it. A node that lacks one sends a [`Request`], which others forward until it reaches a
-//! holder. The holder judges the request itself, and seals the value to its author: nodes on the way can neither read
-//! nor change it. Holders also keep [three copies](copies) of each value.
+//! An operator's record identifies each value by a salted hash. The value is stored on the node where it was
+//! set, and on nodes that may run a workload that uses it. A node that lacks a value sends a [`Request`],
+//! which other nodes forward until it reaches a holder. The holder authorises the request itself and encrypts
+//! the value for the requester, so intermediate nodes can neither read nor modify it. Holders also maintain
+//! [three copies](copies) of each value.
 
 #[doc(hidden)]
 pub mod copies;
@@ -15,51 +16,54 @@ mod view;
 pub use route::{HOPS_MAX, Request};
 pub use view::Secrets;
 #[doc(hidden)]
-pub use view::Stored;
+pub use view::StoredSecret;
 
-use crate::common::joined;
+use crate::common::concat_cbor_maps;
 use minicbor::{Decode, Encode};
 use orbweave_model::wire::{self, WireError};
 use orbweave_model::{Hash, NodeId, PublicKey, limit};
 
-/// The longest value.
+/// Maximum size of a secret's value, in bytes.
 pub const VALUE_BYTES_MAX: usize = 32 * 1024;
-/// Random bytes before a value, as secret as it is: without them its hash would confirm a guess.
+/// Length of the random salt that precedes a value. The salt is as secret as the value; without it, the hash
+/// could be used to confirm a guess.
 pub const SALT_BYTES: usize = 32;
 
 /// The body of a secret's record.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
 pub struct Secret {
-    /// Counts up with each change.
+    /// Version of the secret, incremented with each change.
     #[n(0)]
     pub version: u64,
-    /// Of the salt and the value; none once it is deleted.
+    /// Hash of the salt and the value, or `None` if the secret is deleted.
     #[n(1)]
     pub hash: Option<Hash>,
-    /// The node where it was set, which keeps it.
+    /// The node on which the secret was set, which stores its value.
     #[n(2)]
     pub origin: NodeId,
-    /// That node's zone.
+    /// The zone of the origin node.
     #[n(3)]
     pub zone: String,
 }
 
-/// Whether a node keeps the value of a secret.
+/// Whether a node should store the value of a secret.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Keep {
-    /// It fetches it if need be.
+    /// The node stores the value, and fetches it if necessary.
     Yes,
-    /// It has no use for it; but the origin may be lost, and a copy on its disk the last one.
+    /// The node does not need the value, but keeps a copy that is already on its disk, because the origin may
+    /// be lost and that copy may be the last.
     IfSaved,
-    /// It forgets it.
+    /// The node discards the value.
     No,
 }
 
-/// The keys of a secret's record that withhold its value. Released nodes read the record as a deletion.
+/// The extra fields of a secret's record that mark its value as withheld. Older nodes interpret such a record
+/// as a deletion.
 #[derive(Encode, Decode)]
 #[cbor(map)]
-struct Withheld {
+struct WithheldFields {
     #[n(10)]
     revoked: PublicKey,
     #[n(11)]
@@ -67,30 +71,33 @@ struct Withheld {
 }
 
 impl Secret {
-    /// The body of a record under which nodes keep the value but give it to no workload, because the key that set
-    /// it is revoked.
+    /// Encodes a record body under which nodes keep the value but provide it to no workload, because the key
+    /// that set it is revoked.
     #[doc(hidden)]
     pub fn encode_withheld(&self, revoked: PublicKey) -> Vec<u8> {
         let Some(hash) = self.hash else { return self.encode() };
-        joined(&Self { hash: None, ..self.clone() }.encode(), &wire::encode(&Withheld { revoked, hash }))
+        concat_cbor_maps(
+            &Self { hash: None, ..self.clone() }.encode(),
+            &wire::encode(&WithheldFields { revoked, hash }),
+        )
     }
 
-    /// Like [`Secret::decode`], with the hash of a withheld value and the revoked key.
+    /// Like [`Secret::decode`], but for a withheld value also returns its hash and the revoked key.
     #[doc(hidden)]
     pub fn decode_stored(body: &[u8]) -> Result<(Self, Option<PublicKey>), WireError> {
         let secret = Self::decode(body)?;
         Ok(match wire::decode_open("a secret", body, limit::RECORD_BYTES_MAX) {
-            Ok(Withheld { revoked, hash }) => (Self { hash: Some(hash), ..secret }, Some(revoked)),
+            Ok(WithheldFields { revoked, hash }) => (Self { hash: Some(hash), ..secret }, Some(revoked)),
             Err(_) => (secret, None),
         })
     }
 
-    /// The bytes of a record's body.
+    /// Encodes the secret as a record body.
     pub fn encode(&self) -> Vec<u8> {
         wire::encode(self)
     }
 
-    /// Reads a record's body.
+    /// Decodes a record body.
     pub fn decode(body: &[u8]) -> Result<Self, WireError> {
         wire::decode_open("a secret", body, limit::RECORD_BYTES_MAX)
     }

@@ -1,4 +1,4 @@
-//! Which secrets there are, and who may have them: functions of the records.
+//! Queries about secrets and the nodes that may have them, derived from the records.
 
 use super::{Keep, Request, Secret};
 use crate::catalogue::Catalogue;
@@ -13,46 +13,48 @@ use orbweave_trust::{Authority, Certificate, Roles};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// The secrets of a mesh, as one node sees them.
+/// A node's read-only view of the secrets in the mesh.
 #[derive(Clone, Copy)]
 pub struct Secrets<'a> {
     pub(crate) ctx: &'a Context,
     pub(crate) store: &'a Store,
     pub(crate) authority: &'a Authority,
     pub(crate) catalogue: &'a Catalogue,
-    pub(crate) own: &'a NodeInfo,
-    /// All nodes of its zone.
+    pub(crate) own_info: &'a NodeInfo,
+    /// All nodes in this node's zone.
     pub(crate) nodes: &'a BTreeMap<NodeId, Arc<NodeInfo>>,
 }
 
 /// A secret as its holders store it.
 #[derive(Debug, Clone)]
-pub struct Stored<'a> {
-    /// Its name.
+pub struct StoredSecret<'a> {
+    /// The secret's name.
     pub name: &'a str,
-    /// Its record, with the hash of a withheld value.
+    /// The secret's record. It includes the hash even if the value is withheld.
     pub secret: Secret,
-    /// When the record was signed.
-    pub signed: Wall,
-    /// [`Keep::IfSaved`] for a spare copy, which stays until a census finds it surplus.
+    /// Time at which the record was signed.
+    pub signed_at: Wall,
+    /// Whether this node stores the value. A spare copy has [`Keep::IfSaved`], and stays until a census finds
+    /// it surplus.
     pub keep: Keep,
-    /// The revoked key because of which workloads do not get the value.
+    /// The revoked key, if the value is withheld from workloads because that key set it.
     pub revoked: Option<PublicKey>,
 }
 
 impl<'a> Secrets<'a> {
-    /// The names of all, deleted ones among them.
+    /// Returns the names of all secrets, including deleted ones.
     pub fn names(self) -> BTreeSet<&'a str> {
         self.store.of_kind(RecordKind::SECRET).map(|record| record.id().key.as_str()).collect()
     }
 
-    /// The record that holds, by version, HLC and author, and when it was signed.
+    /// Returns the secret's record that is in effect, and the time at which it was signed. Records are ranked
+    /// by version, HLC and author.
     pub fn get(self, name: &str) -> Option<(Secret, Wall)> {
-        let record = self.winner(name)?;
+        let record = self.winning_record(name)?;
         Some((Secret::decode(record.body()).ok()?, record.hlc().wall))
     }
 
-    fn winner(self, name: &str) -> Option<Record> {
+    fn winning_record(self, name: &str) -> Option<Record> {
         self.store
             .rivals(RecordKind::SECRET, name)
             .filter(|record| self.authority.was_entrusted(&record.id().author, Roles::OPERATE))
@@ -61,16 +63,16 @@ impl<'a> Secrets<'a> {
             .map(|(_, record)| record.clone())
     }
 
-    /// Every secret, including deleted and withheld ones.
+    /// Returns every secret, including deleted and withheld ones.
     #[doc(hidden)]
-    pub fn stored(self) -> impl Iterator<Item = Stored<'a>> {
+    pub fn stored(self) -> impl Iterator<Item = StoredSecret<'a>> {
         self.duties(|_| false).filter_map(move |(name, _, signed, keep)| {
-            let (secret, revoked) = Secret::decode_stored(self.winner(name)?.body()).ok()?;
-            Some(Stored { name, secret, signed, keep, revoked })
+            let (secret, revoked) = Secret::decode_stored(self.winning_record(name)?.body()).ok()?;
+            Some(StoredSecret { name, secret, signed_at: signed, keep, revoked })
         })
     }
 
-    /// The workloads that name a secret, each with what it requires of a node.
+    /// Returns the workloads that use a secret, each with its node selector.
     pub fn users(self, name: &str) -> impl Iterator<Item = (&'a WorkloadName, &'a Selector)> {
         let workloads = self.catalogue.workloads().iter().filter(|(_, desired)| !desired.spec.deleted);
         workloads
@@ -78,13 +80,14 @@ impl<'a> Secrets<'a> {
             .map(|(workload, desired)| (workload, &desired.spec.requires))
     }
 
-    /// Every secret, when it was signed, and whether this node keeps it.
+    /// Returns every secret with its name, the time at which it was signed, and whether this node should
+    /// store its value.
     pub fn duties(
         self,
         is_alive: impl Fn(NodeId) -> bool,
     ) -> impl Iterator<Item = (&'a str, Secret, Wall, Keep)> {
         let names = self.names();
-        let needed = if names.is_empty() { BTreeSet::new() } else { self.needed() };
+        let needed = if names.is_empty() { BTreeSet::new() } else { self.needed_secrets() };
         names.into_iter().filter_map(move |name| {
             let (secret, signed) = self.get(name)?;
             let keep = match secret.origin {
@@ -96,46 +99,49 @@ impl<'a> Secrets<'a> {
         })
     }
 
-    /// The secrets of the workloads that this node may run, or still does.
-    fn needed(self) -> BTreeSet<&'a str> {
+    /// Returns the secrets of the workloads that this node may run or is still running.
+    fn needed_secrets(self) -> BTreeSet<&'a str> {
         let workloads = self.catalogue.workloads().iter().filter(|(_, desired)| !desired.spec.deleted);
         let workloads = workloads.filter(|(name, desired)| {
-            desired.spec.requires.matches(&self.own.labels) || self.catalogue.held_by(name, self.ctx.me) > 0
+            desired.spec.requires.matches(&self.own_info.labels)
+                || self.catalogue.held_by(name, self.ctx.me) > 0
         });
         workloads.flat_map(|(_, desired)| desired.uses.secret_names()).map(String::as_str).collect()
     }
 
-    pub(super) fn qualifies(self, name: &str, labels: &Labels) -> bool {
+    pub(super) fn may_run_user_of(self, name: &str, labels: &Labels) -> bool {
         self.users(name).any(|(_, requires)| requires.matches(labels))
     }
 
-    /// The node to which the value may be sealed; none if the request is refused.
+    /// Authorises a request. Returns the node for which the value may be encrypted, or `None` if the request
+    /// is refused.
     pub fn recipient(self, request: &Request) -> Option<NodeId> {
         let (secret, _) = self.get(&request.name).filter(|(secret, _)| secret.hash == Some(request.hash))?;
-        let shown = self.open(&request.node, RecordKind::NODE)?;
-        let node = NodeId::from(shown.id().author);
-        let info = &NodeBody::of(&shown).ok()?.info;
+        let presented = self.verify_record(&request.node, RecordKind::NODE)?;
+        let node = NodeId::from(presented.id().author);
+        let info = &NodeBody::from_record(&presented).ok()?.info;
         let certificate =
             Certificate::verify(&info.certificate, self.authority, self.ctx.wall(), &*self.ctx.check).ok()?;
-        // Another member may show an older record of that node.
+        // Prefer the local record, because another member may present an older record of that node.
         let labels = &self.nodes.get(&node).unwrap_or(info).labels;
-        let may_run_job = || self.job_requires(request).is_some_and(|requires| requires.matches(labels));
-        let may = node == secret.origin || self.qualifies(&request.name, labels) || may_run_job();
-        (certificate.node == node && may).then_some(node)
+        let may_run_job = || self.job_selector(request).is_some_and(|requires| requires.matches(labels));
+        let is_authorised =
+            node == secret.origin || self.may_run_user_of(&request.name, labels) || may_run_job();
+        (certificate.node == node && is_authorised).then_some(node)
     }
 
-    /// What the job of a request requires of a node, if it may still run and names the secret.
-    fn job_requires(self, request: &Request) -> Option<Selector> {
-        let ticket = self.open(request.ticket.as_ref()?, RecordKind::JOB)?;
+    /// Returns the node selector of the request's job, if the job may still run and uses the secret.
+    fn job_selector(self, request: &Request) -> Option<Selector> {
+        let ticket = self.verify_record(request.ticket.as_ref()?, RecordKind::JOB)?;
         let (spec, uses) = (JobSpec::of(&ticket).ok()?, JobOptions::of(&ticket).ok()?.uses?);
-        let holds = self.authority.was_entrusted(&ticket.id().author, Roles::OPERATE)
+        let is_valid = self.authority.was_entrusted(&ticket.id().author, Roles::OPERATE)
             && !spec.cancelled
             && spec.deadline > self.ctx.wall()
             && uses.secret_names().any(|name| *name == request.name);
-        holds.then(|| spec.requires.clone())
+        is_valid.then(|| spec.requires.clone())
     }
 
-    fn open(self, bytes: &[u8], kind: RecordKind) -> Option<Record> {
+    fn verify_record(self, bytes: &[u8], kind: RecordKind) -> Option<Record> {
         let record = Record::open(bytes, self.ctx.mesh, &*self.ctx.check).ok()?;
         (record.id().kind == kind && !self.authority.is_revoked(&record.id().author)).then_some(record)
     }

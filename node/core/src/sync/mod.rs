@@ -1,73 +1,75 @@
-//! How records travel: by [reconciliation](sessions), which suffices alone, and by [rumours](rumours), which
-//! are faster.
+//! Record propagation: [reconciliation](sessions), which is sufficient by itself, and [digest
+//! gossip](digest_gossip), which is faster.
 
-mod rumours;
+mod digest_gossip;
 mod sessions;
 pub(crate) mod view;
 
-pub(crate) use sessions::{Heard, SESSIONS_MAX};
+pub(crate) use sessions::{FrameOutcome, SESSIONS_MAX};
 
 use crate::io::SyncId;
+use digest_gossip::DigestGossip;
 use orbweave_model::{Mono, NodeId};
 use orbweave_state::sync::{Cursors, Session};
-use rumours::Rumours;
-use sessions::{Allowance, FIRST_SYNCS};
+use sessions::{INITIAL_SYNCS, TokenBucket};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// What is on its way to peers, and from them.
+/// The state of record propagation to and from peers.
 pub(crate) struct Sync {
-    /// Reconciliations, and when each is given up.
+    /// Reconciliations in progress, each with its deadline.
     sessions: BTreeMap<SyncId, (Session, Mono)>,
-    begun: u64,
-    /// When the next one begins, within the zone and with another one.
-    next: Mono,
+    sessions_started: u64,
+    /// Time of the next reconciliation within the zone. `next_remote` is the time of the next one with
+    /// another zone.
+    next_local: Mono,
     next_remote: Mono,
-    /// How many more links begin with one.
-    first: u32,
-    /// Peers whose link came back since the last one.
+    /// Number of further new links that trigger an immediate reconciliation.
+    initial_syncs_left: u32,
+    /// Peers whose link was re-established since the last reconciliation.
     relinked: BTreeSet<NodeId>,
     cursors: Cursors,
-    allowances: BTreeMap<NodeId, Allowance>,
-    rumours: Rumours,
+    allowances: BTreeMap<NodeId, TokenBucket>,
+    digest_gossip: DigestGossip,
 }
 
 impl Sync {
     pub fn new(now: Mono) -> Self {
         Self {
             sessions: BTreeMap::new(),
-            begun: 0,
-            next: now + Duration::from_secs(5),
+            sessions_started: 0,
+            next_local: now + Duration::from_secs(5),
             next_remote: now,
-            first: FIRST_SYNCS,
+            initial_syncs_left: INITIAL_SYNCS,
             relinked: BTreeSet::new(),
             cursors: Cursors::default(),
             allowances: BTreeMap::new(),
-            rumours: Rumours::default(),
+            digest_gossip: DigestGossip::default(),
         }
     }
 
-    /// When the next reconciliation within the zone begins.
-    pub fn next(&self) -> Mono {
-        self.next
+    /// Returns the time of the next reconciliation within the zone.
+    pub fn next_reconciliation(&self) -> Mono {
+        self.next_local
     }
 
-    pub fn set_next(&mut self, at: Mono) {
-        self.next = at;
+    pub fn set_next_reconciliation(&mut self, at: Mono) {
+        self.next_local = at;
     }
 
-    /// Has it begin by then.
-    pub fn hurry(&mut self, at: Mono) {
-        self.next = self.next.min(at);
+    /// Ensures that the next reconciliation within the zone starts no later than `at`.
+    pub fn reconcile_no_later_than(&mut self, at: Mono) {
+        self.next_local = self.next_local.min(at);
     }
 
-    /// When a rumour is to be told, or a record of another zone to be published.
-    pub fn rumours_due(&self) -> Option<Mono> {
-        self.rumours.due()
+    /// Returns the next time at which digests must be gossiped or a record from another zone must be
+    /// published.
+    pub fn next_gossip_due(&self) -> Option<Mono> {
+        self.digest_gossip.next_due()
     }
 
-    /// How many reconciliations are going on.
-    pub fn sessions(&self) -> usize {
+    /// Returns the number of reconciliations in progress.
+    pub fn session_count(&self) -> usize {
         self.sessions.len()
     }
 }

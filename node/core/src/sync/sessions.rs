@@ -1,4 +1,4 @@
-//! Reconciliations: when this node begins one, with whom, and what it does with the frames.
+//! Reconciliation sessions: scheduling, peer selection, rate limiting and frame handling.
 
 use super::Sync;
 use super::view::View;
@@ -11,102 +11,107 @@ use orbweave_state::sync::{Begins, Opening, SESSION_BYTES_MAX, Session, Step, Sy
 use rand::{Rng, RngExt};
 use std::time::Duration;
 
-/// Between two reconciliations with a random peer.
-const EVERY: (Duration, Duration) = (Duration::from_secs(10), Duration::from_secs(30));
-/// Reconciliations that a node begins with the first peers that it links to.
-pub(super) const FIRST_SYNCS: u32 = 3;
-/// Links that come back within this time share a reconciliation.
-const RELINKED: (Duration, Duration) = (Duration::from_millis(100), Duration::from_millis(500));
-/// A session that takes longer is given up.
-const SESSION_TIME: Duration = Duration::from_secs(60);
-/// Sessions at once that one peer began.
+/// Range of the interval between reconciliations with a random peer.
+const SYNC_INTERVAL: (Duration, Duration) = (Duration::from_secs(10), Duration::from_secs(30));
+/// Number of newly linked peers that a node reconciles with immediately after it starts.
+pub(super) const INITIAL_SYNCS: u32 = 3;
+/// Range of the delay between a reconnection and the next reconciliation. Links that reconnect within it
+/// share one reconciliation.
+const RECONNECT_SYNC_DELAY: (Duration, Duration) = (Duration::from_millis(100), Duration::from_millis(500));
+/// Maximum duration of a session, after which it is aborted.
+const SESSION_TIMEOUT: Duration = Duration::from_secs(60);
+/// Maximum number of concurrent sessions started by one peer.
 const SESSIONS_PER_PEER_MAX: usize = 4;
-/// Sessions at once that peers began.
-const FOREIGN_MAX: usize = 64;
-/// Sessions of our own at once.
-const OWN_MAX: usize = 16;
-/// All sessions at once.
-pub(crate) const SESSIONS_MAX: usize = FOREIGN_MAX + OWN_MAX;
-/// Bytes that one peer may draw at once, and each second after that.
-const ALLOWANCE: (usize, usize) = (2 * SESSION_BYTES_MAX, 1024 * 1024);
-/// What a session that a peer begins counts for, and each turn of it, though it draw nothing.
-const WORK_COST: usize = 16 * 1024;
+/// Maximum number of concurrent sessions started by all peers together.
+const INBOUND_SESSIONS_MAX: usize = 64;
+/// Maximum number of concurrent sessions started by this node.
+const OUTBOUND_SESSIONS_MAX: usize = 16;
+/// Maximum number of concurrent sessions in both directions.
+pub(crate) const SESSIONS_MAX: usize = INBOUND_SESSIONS_MAX + OUTBOUND_SESSIONS_MAX;
+/// Rate limit per peer: the burst size in bytes, and the refill rate in bytes per second.
+const PEER_RATE_LIMIT: (usize, usize) = (2 * SESSION_BYTES_MAX, 1024 * 1024);
+/// Minimum number of bytes charged to a peer's rate limit for opening a session, and for each response in it.
+const MIN_COST_BYTES: usize = 16 * 1024;
 
-/// What a peer may still draw from this node: whoever asks for everything again and
-/// again is served at a bounded rate. Nothing else bounds the work that a lying member's
-/// reconciliations cause.
+/// Token bucket that limits the reconciliation traffic of one peer.
+///
+/// A peer that repeatedly requests all records is served at a bounded rate. This is the only limit on the
+/// work that a malicious member can cause through reconciliation.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Allowance {
-    bytes: usize,
-    since: Mono,
+pub(crate) struct TokenBucket {
+    available_bytes: usize,
+    refilled_at: Mono,
 }
 
-impl Allowance {
-    /// Takes so much if there is any left; the last that is taken may be more than that.
-    fn take(&mut self, now: Mono, bytes: usize) -> bool {
-        // What is less than a millisecond counts the next time.
-        let passed = u64::try_from(now.since(self.since).as_millis()).unwrap_or(u64::MAX);
-        self.since = self.since + Duration::from_millis(passed);
-        let more = usize::try_from(passed).unwrap_or(usize::MAX).saturating_mul(ALLOWANCE.1 / 1_000);
-        self.bytes = self.bytes.saturating_add(more).min(ALLOWANCE.0);
-        let any = self.bytes > 0;
-        self.bytes = self.bytes.saturating_sub(bytes);
-        any
+impl TokenBucket {
+    /// Refills the bucket and deducts `bytes`. Returns `false` if the bucket was empty; the last successful
+    /// call may exceed the balance.
+    fn try_consume(&mut self, now: Mono, bytes: usize) -> bool {
+        // Fractions of a millisecond carry over to the next call.
+        let elapsed_ms = u64::try_from(now.since(self.refilled_at).as_millis()).unwrap_or(u64::MAX);
+        self.refilled_at = self.refilled_at + Duration::from_millis(elapsed_ms);
+        let refill =
+            usize::try_from(elapsed_ms).unwrap_or(usize::MAX).saturating_mul(PEER_RATE_LIMIT.1 / 1_000);
+        self.available_bytes = self.available_bytes.saturating_add(refill).min(PEER_RATE_LIMIT.0);
+        let has_tokens = self.available_bytes > 0;
+        self.available_bytes = self.available_bytes.saturating_sub(bytes);
+        has_tokens
     }
 }
 
-/// What a frame of a reconciliation brought.
+/// The result of handling a reconciliation frame.
 #[derive(Debug)]
-pub(crate) enum Heard {
-    /// There is none that it belongs to, or it was refused.
-    Nothing,
-    /// It ended early.
+pub(crate) enum FrameOutcome {
+    /// The frame belongs to no session, or was rejected.
+    Ignored,
+    /// The session was aborted.
     Failed,
-    /// Its answers are sent; the rest is to be done.
+    /// The responses have been sent. The caller must process the rest of the step.
     Step(Step),
 }
 
 impl Sync {
-    /// Begins a reconciliation with this peer.
-    pub(crate) fn begin(&mut self, ctx: &mut Context, view: &View<'_>, peer: NodeId) {
+    /// Starts a reconciliation with `peer`, unless this node has already started one with it or is at its
+    /// session limit.
+    pub(crate) fn start(&mut self, ctx: &mut Context, view: &View<'_>, peer: NodeId) {
         let mut own = self.sessions.keys().filter(|id| id.ours);
-        if own.clone().count() >= OWN_MAX || own.any(|id| id.peer == peer) {
+        if own.clone().count() >= OUTBOUND_SESSIONS_MAX || own.any(|id| id.peer == peer) {
             return;
         }
-        if view.others.is_scheduled(peer) {
-            let (session, frame) = Session::call(ctx.clock.told(ctx.now.wall));
-            return self.begin_session(ctx, peer, session, frame);
+        if view.peers.is_scheduled(peer) {
+            let (session, frame) = Session::call(ctx.clock.time_for_peers(ctx.now.wall));
+            return self.start_session(ctx, peer, session, frame);
         }
-        let opening = self.opening(ctx, view, peer);
-        // A store of our own always has a fingerprint; an error would be the library's.
-        let session = self.telling(ctx, Session::respond(opening));
+        let opening = self.session_params(ctx, view, peer);
+        // The local store always has a fingerprint, so an error would be a bug in the library.
+        let session = self.with_local_time(ctx, Session::respond(opening));
         let Ok((session, frame)) = session.begin_whole(view.store, ctx.wall()) else { return };
-        self.begin_session(ctx, peer, session, frame);
+        self.start_session(ctx, peer, session, frame);
     }
 
-    /// Begins one about what concerns this node, which is on scheduled links.
-    pub(crate) fn begin_narrow(&mut self, ctx: &mut Context, view: &View<'_>, host: NodeId) {
-        let session = self.telling(ctx, Session::respond(Opening::default()));
+    /// Starts a reconciliation of only the records relevant to this node, which is on scheduled links.
+    pub(crate) fn start_filtered(&mut self, ctx: &mut Context, view: &View<'_>, host: NodeId) {
+        let session = self.with_local_time(ctx, Session::respond(Opening::default()));
         let (session, frame) = session.begin_narrow(view.store, ctx.wall());
-        self.begin_session(ctx, host, session, frame);
+        self.start_session(ctx, host, session, frame);
     }
 
-    /// A session that tells the peer what this machine's clock shows.
-    fn telling(&self, ctx: &Context, session: Session) -> Session {
-        session.telling(ctx.clock.told(ctx.now.wall), ctx.wall())
+    /// Configures `session` to report this machine's clock to the peer.
+    fn with_local_time(&self, ctx: &Context, session: Session) -> Session {
+        session.telling(ctx.clock.time_for_peers(ctx.now.wall), ctx.wall())
     }
 
-    fn begin_session(&mut self, ctx: &mut Context, peer: NodeId, session: Session, frame: Vec<u8>) {
-        self.begun += 1;
-        let id = SyncId { peer, ours: true, number: self.begun };
-        self.sessions.insert(id, (session, ctx.now.mono + SESSION_TIME));
+    fn start_session(&mut self, ctx: &mut Context, peer: NodeId, session: Session, frame: Vec<u8>) {
+        self.sessions_started += 1;
+        let id = SyncId { peer, ours: true, number: self.sessions_started };
+        self.sessions.insert(id, (session, ctx.now.mono + SESSION_TIMEOUT));
         ctx.emit(Output::Sync { id, bytes: frame });
     }
 
-    fn opening(&mut self, ctx: &mut Context, view: &View<'_>, peer: NodeId) -> Opening {
+    fn session_params(&mut self, ctx: &mut Context, view: &View<'_>, peer: NodeId) -> Opening {
         let begins = if view.is_scheduled {
             Begins::Called
-        } else if view.others.is_scheduled(peer) {
+        } else if view.peers.is_scheduled(peer) {
             Begins::Listed
         } else {
             Begins::Whole
@@ -114,88 +119,93 @@ impl Sync {
         Opening {
             seen: self.cursors.get(&peer),
             salt: ctx.rng.next_u64(),
-            speaks: view.speaks,
+            speaks: view.wire_version,
             begins,
-            scope: if view.others.is_remote(peer) { Scope::Mesh } else { Scope::Zone },
+            scope: if view.peers.is_remote(peer) { Scope::Mesh } else { Scope::Zone },
         }
     }
 
-    /// Counts what a peer draws. False if it has nothing left.
-    pub(crate) fn allow(&mut self, ctx: &Context, peer: NodeId, bytes: usize) -> bool {
+    /// Charges `bytes` to the rate limit of `peer`. Returns `false` if the limit is exhausted.
+    pub(crate) fn charge_peer(&mut self, ctx: &Context, peer: NodeId, bytes: usize) -> bool {
         if self.allowances.len() >= limit::MEMBERS_MAX && !self.allowances.contains_key(&peer) {
             self.allowances.pop_first();
         }
         let now = ctx.now.mono;
-        let full = Allowance { bytes: ALLOWANCE.0, since: now };
-        self.allowances.entry(peer).or_insert(full).take(now, bytes)
+        let full = TokenBucket { available_bytes: PEER_RATE_LIMIT.0, refilled_at: now };
+        self.allowances.entry(peer).or_insert(full).try_consume(now, bytes)
     }
 
-    /// Begins a reconciliation when one is due. After a partition, pairs that do so at the same
-    /// moment each carry the whole difference.
-    pub(crate) fn begin_if_due(&mut self, ctx: &mut Context, view: &View<'_>) {
-        if ctx.now.mono < self.next {
+    /// Starts a reconciliation if one is due. After a partition, pairs of nodes that reconcile simultaneously
+    /// each transfer the whole difference.
+    pub(crate) fn start_if_due(&mut self, ctx: &mut Context, view: &View<'_>) {
+        if ctx.now.mono < self.next_local {
             return;
         }
-        self.next = ctx.now.mono + ctx.jitter(EVERY.0, EVERY.1);
-        // Peers that were away may know most; else anybody.
-        let mut up: Vec<NodeId> = std::mem::take(&mut self.relinked).into_iter().collect();
-        up.retain(|peer| view.others.is_linked(*peer));
-        if up.is_empty() {
-            up = view.others.linked();
+        self.next_local = ctx.now.mono + ctx.jitter(SYNC_INTERVAL.0, SYNC_INTERVAL.1);
+        // Prefer reconnected peers, which are the most likely to have new records. Otherwise use any linked
+        // peer.
+        let mut peers: Vec<NodeId> = std::mem::take(&mut self.relinked).into_iter().collect();
+        peers.retain(|peer| view.peers.is_linked(*peer));
+        if peers.is_empty() {
+            peers = view.peers.linked();
         }
-        if !up.is_empty() {
-            let peer = up[ctx.rng.random_range(0..up.len())];
-            self.begin(ctx, view, peer);
+        if !peers.is_empty() {
+            let peer = peers[ctx.rng.random_range(0..peers.len())];
+            self.start(ctx, view, peer);
         }
     }
 
-    /// Reconciles with a node of another zone, where that falls to this node.
-    pub(crate) fn begin_remote_if_due(&mut self, ctx: &mut Context, view: &View<'_>) {
+    /// Starts a reconciliation with a linked node of another zone, if one is due.
+    pub(crate) fn start_remote_if_due(&mut self, ctx: &mut Context, view: &View<'_>) {
         if ctx.now.mono < self.next_remote {
             return;
         }
-        // A node that is no gateway, and is linked all the same, is a way if there is no other.
-        let times = if view.others.speaks_remotely() { 1 } else { 10 };
-        self.next_remote = ctx.now.mono + ctx.jitter(EVERY.0 * times, EVERY.1 * times);
-        let up: Vec<NodeId> = view.others.linked_remote();
-        if !up.is_empty() {
-            let peer = up[ctx.rng.random_range(0..up.len())];
-            self.begin(ctx, view, peer);
+        // A non-gateway that has a link to another zone reconciles less often, as a fallback.
+        let interval_factor = if view.peers.handles_cross_zone_traffic() { 1 } else { 10 };
+        self.next_remote =
+            ctx.now.mono + ctx.jitter(SYNC_INTERVAL.0 * interval_factor, SYNC_INTERVAL.1 * interval_factor);
+        let peers: Vec<NodeId> = view.peers.linked_remote();
+        if !peers.is_empty() {
+            let peer = peers[ctx.rng.random_range(0..peers.len())];
+            self.start(ctx, view, peer);
         }
     }
 
-    /// A link within the zone is up, again or for the first time. Whether a reconciliation is to begin: few
-    /// of them suffice, since a node that links to all of a zone at once learns the same from each.
-    pub(crate) fn on_link(&mut self, ctx: &mut Context, peer: NodeId, again: bool) -> bool {
-        if !again && self.first > 0 {
-            self.first -= 1;
+    /// Handles a new or restored link within the zone, and returns whether to start a reconciliation
+    /// immediately.
+    ///
+    /// Only the first few links start one: a node that links to a whole zone would receive the same records
+    /// from every peer.
+    pub(crate) fn on_link(&mut self, ctx: &mut Context, peer: NodeId, is_reconnect: bool) -> bool {
+        if !is_reconnect && self.initial_syncs_left > 0 {
+            self.initial_syncs_left -= 1;
             return true;
         }
-        if again && ctx.me < peer {
-            // A partition may have healed: one of those that are back is asked soon.
+        if is_reconnect && ctx.me < peer {
+            // A partition may have healed, so reconcile with one of the reconnected peers soon.
             self.relinked.insert(peer);
-            let soon = ctx.now.mono + ctx.jitter(RELINKED.0, RELINKED.1);
-            self.hurry(soon);
+            let soon = ctx.now.mono + ctx.jitter(RECONNECT_SYNC_DELAY.0, RECONNECT_SYNC_DELAY.1);
+            self.reconcile_no_later_than(soon);
         }
         false
     }
 
-    /// A peer's link is down. The reconciliations that end with it.
+    /// Removes the sessions with a peer whose link went down, and returns their ids.
     pub(crate) fn on_link_down(&mut self, peer: NodeId) -> Vec<SyncId> {
         self.sessions.extract_if(.., |id, _| id.peer == peer).map(|(id, _)| id).collect()
     }
 
-    /// A stream ended. Whether the reconciliation had not.
+    /// Removes the session whose stream was closed. Returns whether it was still active.
     pub(crate) fn on_closed(&mut self, id: SyncId) -> bool {
         self.sessions.remove(&id).is_some()
     }
 
-    /// Whether this node has a reconciliation going on that it began.
-    pub(crate) fn has_own(&self) -> bool {
+    /// Returns whether a session started by this node is active.
+    pub(crate) fn has_outbound_session(&self) -> bool {
         self.sessions.keys().any(|id| id.ours)
     }
 
-    /// Ends reconciliations that take too long.
+    /// Closes the sessions that have timed out, and returns their ids.
     pub(crate) fn close_stale(&mut self, ctx: &mut Context) -> Vec<SyncId> {
         let now = ctx.now.mono;
         let stale = self.sessions.iter().filter(|(_, (_, end))| *end < now);
@@ -204,47 +214,61 @@ impl Sync {
         stale
     }
 
-    pub(crate) fn on_frame(&mut self, ctx: &mut Context, view: &View<'_>, id: SyncId, bytes: &[u8]) -> Heard {
+    pub(crate) fn on_frame(
+        &mut self,
+        ctx: &mut Context,
+        view: &View<'_>,
+        id: SyncId,
+        bytes: &[u8],
+    ) -> FrameOutcome {
         if !id.ours && !self.sessions.contains_key(&id) {
-            let foreign = self.sessions.keys().filter(|other| !other.ours);
-            let of_peer = foreign.clone().filter(|other| other.peer == id.peer).count();
-            let room = foreign.count() < FOREIGN_MAX && of_peer < SESSIONS_PER_PEER_MAX;
-            if !room || !self.allow(ctx, id.peer, WORK_COST) {
+            let inbound = self.sessions.keys().filter(|other| !other.ours);
+            let peer_sessions = inbound.clone().filter(|other| other.peer == id.peer).count();
+            let has_capacity =
+                inbound.count() < INBOUND_SESSIONS_MAX && peer_sessions < SESSIONS_PER_PEER_MAX;
+            if !has_capacity || !self.charge_peer(ctx, id.peer, MIN_COST_BYTES) {
                 ctx.emit(Output::SyncClose { id });
-                return Heard::Nothing;
+                return FrameOutcome::Ignored;
             }
-            let session = Session::respond(self.opening(ctx, view, id.peer));
-            let session = self.telling(ctx, session);
-            self.sessions.insert(id, (session, ctx.now.mono + SESSION_TIME));
+            let session = Session::respond(self.session_params(ctx, view, id.peer));
+            let session = self.with_local_time(ctx, session);
+            self.sessions.insert(id, (session, ctx.now.mono + SESSION_TIMEOUT));
         }
-        // Reading is work too: what a peer sends counts as what it draws does.
-        if !self.allow(ctx, id.peer, bytes.len()) {
+        // Parsing costs work too, so received bytes are charged like sent bytes.
+        if !self.charge_peer(ctx, id.peer, bytes.len()) {
             self.close(ctx, id);
-            return Heard::Nothing;
+            return FrameOutcome::Ignored;
         }
         let wall = ctx.wall();
-        let Some((session, _)) = self.sessions.get_mut(&id) else { return Heard::Nothing };
+        let Some((session, _)) = self.sessions.get_mut(&id) else { return FrameOutcome::Ignored };
         let step = session.handle(view.store, wall, bytes);
-        self.send(ctx, id, step)
+        self.send_step(ctx, id, step)
     }
 
-    /// Gives a peer on scheduled links what concerns it.
-    pub(crate) fn give(&mut self, ctx: &mut Context, view: &View<'_>, id: SyncId, concerns: &[Key]) -> Heard {
+    /// Sends the records with the given keys to a peer on scheduled links.
+    pub(crate) fn send_relevant_records(
+        &mut self,
+        ctx: &mut Context,
+        view: &View<'_>,
+        id: SyncId,
+        relevant_keys: &[Key],
+    ) -> FrameOutcome {
         let wall = ctx.wall();
-        let Some((session, _)) = self.sessions.get_mut(&id) else { return Heard::Nothing };
-        let step = session.give(view.store, wall, concerns);
-        self.send(ctx, id, step)
+        let Some((session, _)) = self.sessions.get_mut(&id) else { return FrameOutcome::Ignored };
+        let step = session.give(view.store, wall, relevant_keys);
+        self.send_step(ctx, id, step)
     }
 
-    /// Answers a peer, once what it sent counts.
-    pub(crate) fn answer(&mut self, ctx: &mut Context, view: &View<'_>, id: SyncId) -> Heard {
-        let Some((session, _)) = self.sessions.get_mut(&id) else { return Heard::Nothing };
+    /// Responds to the peer. Call this after merging the records that the peer sent.
+    pub(crate) fn respond(&mut self, ctx: &mut Context, view: &View<'_>, id: SyncId) -> FrameOutcome {
+        let Some((session, _)) = self.sessions.get_mut(&id) else { return FrameOutcome::Ignored };
         let step = session.answer(view.store);
-        self.send(ctx, id, step)
+        self.send_step(ctx, id, step)
     }
 
-    /// What a step received counts now: the next reconciliation begins behind it.
-    pub(crate) fn finish(&mut self, ctx: &mut Context, id: SyncId, step: &Step) {
+    /// Completes a step whose records have been merged: advances the peer's cursor, so that the next
+    /// reconciliation starts after them, and closes a finished session.
+    pub(crate) fn finish_step(&mut self, ctx: &mut Context, id: SyncId, step: &Step) {
         if let Some(mark) = step.seen {
             self.cursors.advance(id.peer, mark);
         }
@@ -253,19 +277,21 @@ impl Sync {
         }
     }
 
-    fn send(&mut self, ctx: &mut Context, id: SyncId, step: Result<Step, SyncError>) -> Heard {
-        let drawn = step.as_ref().map_or(0, |step| step.send.iter().map(Vec::len).sum());
+    fn send_step(&mut self, ctx: &mut Context, id: SyncId, step: Result<Step, SyncError>) -> FrameOutcome {
+        let sent_bytes = step.as_ref().map_or(0, |step| step.send.iter().map(Vec::len).sum());
         let mut step = match step {
-            Ok(step) if drawn == 0 || self.allow(ctx, id.peer, drawn.max(WORK_COST)) => step,
+            Ok(step) if sent_bytes == 0 || self.charge_peer(ctx, id.peer, sent_bytes.max(MIN_COST_BYTES)) => {
+                step
+            }
             _ => {
                 self.close(ctx, id);
-                return Heard::Failed;
+                return FrameOutcome::Failed;
             }
         };
         for bytes in step.send.drain(..) {
             ctx.emit(Output::Sync { id, bytes });
         }
-        Heard::Step(step)
+        FrameOutcome::Step(step)
     }
 
     fn close(&mut self, ctx: &mut Context, id: SyncId) {

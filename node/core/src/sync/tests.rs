@@ -1,28 +1,28 @@
-//! Reconciliation and rumours alone, rule by rule.
+//! Unit tests for reconciliation and gossip.
 
-use super::view::{Others, View};
-use super::{Heard, Sync};
+use super::view::{PeerLinks, View};
+use super::{FrameOutcome, Sync};
 use crate::context::Context;
 use crate::io::{Output, SyncId};
 use crate::message::Message;
-use crate::testing::{BEGIN, Papers};
+use crate::testing::{START_TIME, TestMesh};
 use orbweave_model::{Hlc, NodeId};
 use orbweave_state::record::{Record, RecordKind};
 use orbweave_state::store::Store;
 use orbweave_state::sync::WireVersion;
 use std::time::Duration;
 
-struct Member {
+struct TestNode {
     sync: Sync,
     ctx: Context,
     store: Store,
     published: usize,
 }
 
-/// All nodes are linked to one another.
+/// A fully connected topology.
 struct Links(Vec<NodeId>);
 
-impl Others for Links {
+impl PeerLinks for Links {
     fn is_linked(&self, _: NodeId) -> bool {
         true
     }
@@ -43,25 +43,25 @@ impl Others for Links {
         Vec::new()
     }
 
-    fn speaks_remotely(&self) -> bool {
+    fn handles_cross_zone_traffic(&self) -> bool {
         false
     }
 }
 
-struct Bench {
-    papers: Papers,
-    members: Vec<Member>,
+struct Fixture {
+    mesh: TestMesh,
+    members: Vec<TestNode>,
 }
 
-impl Bench {
+impl Fixture {
     fn new(count: u8) -> Self {
-        let papers = Papers::new();
+        let papers = TestMesh::new();
         let member = |number: u8| {
             let ctx = papers.context(number);
             let (sync, store) = (Sync::new(ctx.now.mono), Store::new(number.into()));
-            Member { sync, ctx, store, published: 0 }
+            TestNode { sync, ctx, store, published: 0 }
         };
-        Self { members: (1..=count).map(member).collect(), papers }
+        Self { members: (1..=count).map(member).collect(), mesh: papers }
     }
 
     fn id(&self, i: usize) -> NodeId {
@@ -69,27 +69,32 @@ impl Bench {
     }
 
     fn record(&self, name: &str) -> Record {
-        let hlc = Hlc { wall: BEGIN.wall, count: 0 };
-        let operator = &self.papers.operator;
-        let bytes = Record::sign(operator, self.papers.mesh, RecordKind::WORKLOAD, name, hlc, vec![1]);
-        Record::open(&bytes, self.papers.mesh, &*self.members[0].ctx.check).unwrap()
+        let hlc = Hlc { wall: START_TIME.wall, count: 0 };
+        let operator = &self.mesh.operator;
+        let bytes = Record::sign(operator, self.mesh.mesh, RecordKind::WORKLOAD, name, hlc, vec![1]);
+        Record::open(&bytes, self.mesh.mesh, &*self.members[0].ctx.check).unwrap()
     }
 
-    fn act<T>(&mut self, i: usize, act: impl FnOnce(&mut Sync, &mut Context, &View<'_>) -> T) -> T {
+    fn with_sync<T>(&mut self, i: usize, act: impl FnOnce(&mut Sync, &mut Context, &View<'_>) -> T) -> T {
         let others = self.members.iter().map(|member| member.ctx.me).filter(|node| *node != self.id(i));
         let links = Links(others.collect());
-        let Member { sync, ctx, store, .. } = &mut self.members[i];
-        let view =
-            View { store, speaks: WireVersion::Current, gossip: false, is_scheduled: false, others: &links };
+        let TestNode { sync, ctx, store, .. } = &mut self.members[i];
+        let view = View {
+            store,
+            wire_version: WireVersion::Current,
+            gossip: false,
+            is_scheduled: false,
+            peers: &links,
+        };
         act(sync, ctx, &view)
     }
 
-    /// Milliseconds pass, and all that is sent arrives.
-    fn pass(&mut self, ms: u64) {
+    /// Advances time by `ms` milliseconds and delivers all messages.
+    fn advance(&mut self, ms: u64) {
         for i in 0..self.members.len() {
             let now = &mut self.members[i].ctx.now;
             now.mono = now.mono + Duration::from_millis(ms);
-            self.act(i, Sync::tell_rumours);
+            self.with_sync(i, Sync::send_due_gossip);
         }
         while (0..self.members.len()).any(|i| self.step(i)) {}
     }
@@ -102,17 +107,17 @@ impl Bench {
             Output::Sync { id, bytes } => {
                 let to = position(id.peer);
                 let id = SyncId { peer: me, ours: !id.ours, number: id.number };
-                let heard = self.act(to, |sync, ctx, view| sync.on_frame(ctx, view, id, &bytes));
-                self.take(to, id, heard);
+                let outcome = self.with_sync(to, |sync, ctx, view| sync.on_frame(ctx, view, id, &bytes));
+                self.apply_outcome(to, id, outcome);
             }
             Output::Datagram { to, bytes } => {
                 let to = position(to);
                 match Message::decode(&bytes).unwrap() {
                     Message::Rumour(bytes) => {
-                        self.act(to, |sync, ctx, view| sync.on_rumour(ctx, view, me, bytes));
+                        self.with_sync(to, |sync, ctx, view| sync.on_gossip_digests(ctx, view, me, bytes));
                     }
                     Message::Ask(bytes) => {
-                        self.act(to, |sync, ctx, view| sync.on_ask(ctx, view, me, bytes));
+                        self.with_sync(to, |sync, ctx, view| sync.on_record_request(ctx, view, me, bytes));
                     }
                     Message::Record(bytes) => self.merge(to, bytes),
                     other => panic!("{other:?}"),
@@ -124,79 +129,79 @@ impl Bench {
         true
     }
 
-    /// As the node does it.
-    fn take(&mut self, i: usize, id: SyncId, heard: Heard) {
-        let Heard::Step(step) = heard else { return };
+    /// Processes the outcome of a frame in the same way as `Node`.
+    fn apply_outcome(&mut self, i: usize, id: SyncId, outcome: FrameOutcome) {
+        let FrameOutcome::Step(step) = outcome else { return };
         step.received.iter().for_each(|bytes| self.merge(i, bytes));
-        let Member { sync, ctx, .. } = &mut self.members[i];
-        sync.finish(ctx, id, &step);
+        let TestNode { sync, ctx, .. } = &mut self.members[i];
+        sync.finish_step(ctx, id, &step);
         if step.answer_due {
-            let heard = self.act(i, |sync, ctx, view| sync.answer(ctx, view, id));
-            self.take(i, id, heard);
+            let outcome = self.with_sync(i, |sync, ctx, view| sync.respond(ctx, view, id));
+            self.apply_outcome(i, id, outcome);
         }
     }
 
     fn merge(&mut self, i: usize, bytes: &[u8]) {
-        let record = Record::open(bytes, self.papers.mesh, &*self.members[i].ctx.check).unwrap();
+        let record = Record::open(bytes, self.mesh.mesh, &*self.members[i].ctx.check).unwrap();
         self.members[i].store.merge(record);
     }
 
-    fn known(&self, i: usize) -> usize {
+    fn record_count(&self, i: usize) -> usize {
         self.members[i].store.iter().count()
     }
 }
 
 #[test]
-fn a_reconciliation_brings_each_side_what_it_lacks() {
-    let mut bench = Bench::new(2);
+fn reconciliation_exchanges_missing_records() {
+    let mut fixture = Fixture::new(2);
     for (i, name) in [(0, "a"), (0, "b"), (1, "b"), (1, "c")] {
-        let record = bench.record(name);
-        bench.members[i].store.merge(record);
+        let record = fixture.record(name);
+        fixture.members[i].store.merge(record);
     }
-    let peer = bench.id(1);
-    bench.act(0, |sync, ctx, view| sync.begin(ctx, view, peer));
-    bench.pass(0);
-    assert_eq!((bench.known(0), bench.known(1)), (3, 3));
-    assert_eq!((bench.members[0].sync.sessions(), bench.members[1].sync.sessions()), (0, 0));
+    let peer = fixture.id(1);
+    fixture.with_sync(0, |sync, ctx, view| sync.start(ctx, view, peer));
+    fixture.advance(0);
+    assert_eq!((fixture.record_count(0), fixture.record_count(1)), (3, 3));
+    assert_eq!((fixture.members[0].sync.session_count(), fixture.members[1].sync.session_count()), (0, 0));
 }
 
 #[test]
-fn a_rumour_reaches_peers_that_lack_the_record() {
-    let mut bench = Bench::new(3);
-    let record = bench.record("a");
-    bench.members[0].store.merge(record.clone());
-    bench.members[1].store.merge(record.clone());
-    bench.act(0, |sync, ctx, view| sync.spread(ctx, view, &record));
-    bench.pass(0);
-    assert_eq!(bench.known(2), 1);
+fn gossip_reaches_peers_that_lack_the_record() {
+    let mut fixture = Fixture::new(3);
+    let record = fixture.record("a");
+    fixture.members[0].store.merge(record.clone());
+    fixture.members[1].store.merge(record.clone());
+    fixture.with_sync(0, |sync, ctx, view| sync.spread(ctx, view, &record));
+    fixture.advance(0);
+    assert_eq!(fixture.record_count(2), 1);
     for _ in 0..10 {
-        bench.pass(500);
+        fixture.advance(500);
     }
-    assert_eq!(bench.members[0].sync.rumours_due(), None, "it is told a few times");
+    assert_eq!(fixture.members[0].sync.next_gossip_due(), None, "a record is gossiped only a few times");
 }
 
 #[test]
-fn a_gateway_publishes_what_came_from_another_zone_unless_one_before_it_did() {
-    let mut bench = Bench::new(3);
-    let record = bench.record("a");
-    for (i, member) in bench.members.iter_mut().enumerate() {
+fn gateway_relays_remote_record_unless_a_higher_ranked_gateway_did() {
+    let mut fixture = Fixture::new(3);
+    let record = fixture.record("a");
+    for (i, member) in fixture.members.iter_mut().enumerate() {
         member.store.merge(record.clone());
         member.sync.relay(&mut member.ctx, &record, i.min(1));
     }
-    bench.members[2].sync.relayed(record.bytes());
-    bench.pass(0);
-    assert_eq!(bench.members.iter().map(|member| member.published).collect::<Vec<_>>(), [1, 0, 0]);
-    bench.pass(200);
-    assert_eq!(bench.members.iter().map(|member| member.published).collect::<Vec<_>>(), [1, 1, 0]);
+    fixture.members[2].sync.cancel_relay(record.bytes());
+    fixture.advance(0);
+    assert_eq!(fixture.members.iter().map(|member| member.published).collect::<Vec<_>>(), [1, 0, 0]);
+    fixture.advance(200);
+    assert_eq!(fixture.members.iter().map(|member| member.published).collect::<Vec<_>>(), [1, 1, 0]);
 }
 
 #[test]
-fn a_peer_draws_no_more_than_its_allowance() {
-    let mut bench = Bench::new(2);
-    let (peer, other) = (bench.id(1), NodeId([9; 32]));
-    let Member { sync, ctx, .. } = &mut bench.members[0];
-    assert!(sync.allow(ctx, peer, usize::MAX), "the last may be more");
-    assert!(!sync.allow(ctx, peer, 1) && sync.allow(ctx, other, 1));
+fn peer_cannot_exceed_its_rate_limit() {
+    let mut fixture = Fixture::new(2);
+    let (peer, other) = (fixture.id(1), NodeId([9; 32]));
+    let TestNode { sync, ctx, .. } = &mut fixture.members[0];
+    assert!(sync.charge_peer(ctx, peer, usize::MAX), "the last charge may exceed the balance");
+    assert!(!sync.charge_peer(ctx, peer, 1) && sync.charge_peer(ctx, other, 1));
     ctx.now.mono = ctx.now.mono + Duration::from_secs(1);
-    assert!(sync.allow(ctx, peer, 1));
+    assert!(sync.charge_peer(ctx, peer, 1));
 }

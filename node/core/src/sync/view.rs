@@ -1,32 +1,32 @@
-//! What reconciliation and rumours ask of the rest of the node. They read it, and change nothing of it.
+//! The read-only node state that reconciliation and gossip depend on.
 
 use orbweave_model::NodeId;
 use orbweave_state::store::Store;
 use orbweave_state::sync::WireVersion;
 
-/// The rest of the node at this moment.
+/// A read-only view of the node's current state.
 pub(crate) struct View<'a> {
-    /// All records.
+    /// The record store.
     pub store: &'a Store,
-    pub speaks: WireVersion,
-    /// Whether gossip carries what is new.
+    pub wire_version: WireVersion,
+    /// Whether new records are broadcast by gossip.
     pub gossip: bool,
     /// Whether this node is on scheduled links.
     pub is_scheduled: bool,
-    pub others: &'a dyn Others,
+    pub peers: &'a dyn PeerLinks,
 }
 
-/// Peers, and the links to them.
-pub(crate) trait Others {
+/// Provides information about peers and the links to them.
+pub(crate) trait PeerLinks {
     fn is_linked(&self, peer: NodeId) -> bool;
-    /// Whether a peer is on scheduled links.
+    /// Returns whether `peer` is on scheduled links.
     fn is_scheduled(&self, peer: NodeId) -> bool;
-    /// Whether a peer is of another zone.
+    /// Returns whether `peer` is in another zone.
     fn is_remote(&self, peer: NodeId) -> bool;
-    /// Linked peers of this zone.
+    /// Returns the linked peers in this zone.
     fn linked(&self) -> Vec<NodeId>;
-    /// Linked peers of other zones.
+    /// Returns the linked peers in other zones.
     fn linked_remote(&self) -> Vec<NodeId>;
-    /// Whether it falls to this node to talk with other zones.
-    fn speaks_remotely(&self) -> bool;
+    /// Returns whether this node is responsible for communicating with other zones.
+    fn handles_cross_zone_traffic(&self) -> bool;
 }

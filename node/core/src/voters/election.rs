@@ -1,5 +1,6 @@
-//! Single-decree Paxos over rosters, by which the voters agree on their successors. A proposer's own promise is
-//! its prepare request, and its own acceptance is its accept request: the others repeat what they see.
+//! Single-decree Paxos over rosters, by which the voters agree on their successors. A proposer's own promise
+//! serves as its prepare request, and its own acceptance as its accept request: the other voters copy these
+//! into their rosters.
 
 use super::history::statement;
 use super::view::Group;
@@ -10,20 +11,21 @@ use crate::durability::roster::{Acceptance, Election, Round};
 use orbweave_model::{Mono, NodeId};
 use std::time::Duration;
 
-/// A proposer starts a higher round after a random time in this range.
-const ROUND_TIME: (Duration, Duration) = (Duration::from_secs(3), Duration::from_secs(6));
-/// Rounds count up by one, so one that is further ahead comes from a faulty voter.
+/// Range of the random timeout after which a proposer starts a higher round.
+const ROUND_TIMEOUT: (Duration, Duration) = (Duration::from_secs(3), Duration::from_secs(6));
+/// Maximum distance by which another voter's round may be ahead. Rounds increase by one, so a larger jump
+/// indicates a faulty voter.
 const ROUNDS_AHEAD_MAX: u64 = 1 << 20;
 
-/// This node as a proposer.
+/// This node's state as a Paxos proposer.
 #[derive(Debug, Default)]
 pub(super) struct Campaign {
-    /// Its round, and when it gives that up.
+    /// The current round and its deadline.
     round: Option<(Round, Mono)>,
 }
 
 impl Campaign {
-    /// This node's next state as an acceptor. It proposes `target` if there is one.
+    /// Returns this node's next acceptor state, and proposes `target` if it is given.
     pub fn step(
         &mut self,
         ctx: &mut Context,
@@ -32,10 +34,10 @@ impl Campaign {
         target: Option<&[NodeId]>,
     ) -> Option<Election> {
         let (after, voters) = (group.voters.change(), group.voters.lenders());
-        // One for a later set stays: this node's view of the voters may be outdated.
+        // Keep the state for a later voter set, because this node's view of the voters may be outdated.
         let own = own.filter(|own| own.after.number() > after.number() || own.after == after);
         let position = (0..).zip(voters).find(|(_, voter)| **voter == ctx.me).map(|(position, _)| position);
-        let may_vote = group.tenure.is_current && group.tenure.remembers && ctx.disk.writes();
+        let may_vote = group.tenure.is_current && group.tenure.has_intact_state && ctx.disk.is_writable();
         let Some(position) = position.filter(|_| may_vote && own.as_ref().is_none_or(|e| e.after == after))
         else {
             self.round = None;
@@ -57,7 +59,8 @@ impl Campaign {
             (None, _) => self.round = None,
             (Some(_), None) => {
                 own.promised = Round(own.promised.0.saturating_add(1), position);
-                self.round = Some((own.promised, ctx.now.mono + ctx.jitter(ROUND_TIME.0, ROUND_TIME.1)));
+                self.round =
+                    Some((own.promised, ctx.now.mono + ctx.jitter(ROUND_TIMEOUT.0, ROUND_TIMEOUT.1)));
             }
             (Some(target), Some((round, _))) => {
                 let promised: Vec<&Election> = seen.into_iter().filter(|e| e.promised == round).collect();
@@ -80,8 +83,8 @@ fn accept(ctx: &Context, group: &Group<'_>, own: &mut Election, round: Round, vo
     }
 }
 
-/// Without an operator's order, a full set changes by one voter at a time. So a faulty voter cannot make itself
-/// the majority.
+/// Returns whether `next` may succeed the current voters. Without an operator's order, a full set changes by
+/// only one voter at a time, so that a faulty voter cannot gain a majority.
 fn is_acceptable(group: &Group<'_>, next: &[NodeId]) -> bool {
     let current = group.voters.lenders();
     let new = next.iter().filter(|node| !current.contains(node)).count();

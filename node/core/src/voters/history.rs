@@ -1,13 +1,15 @@
-//! Finds the current voters from those in the specification. Each step needs the signatures of a majority of the
-//! set before, so no single member can take a workload's data or leases over. A signature stays valid after its
-//! signer is revoked: replacing a machine and then revoking its key is routine.
+//! Derives the current voters from those in the specification.
+//!
+//! Each change needs the signatures of a majority of the previous set, so no single member can take over a
+//! workload's data or leases. A signature stays valid after its signer is revoked, because replacing a
+//! machine and then revoking its key is routine.
 
-use super::view::Seen;
+use super::view::PublishedRecords;
 use crate::common::Quorum;
 use crate::context::Context;
-use crate::durability::roster::{Decision, EARLIER_MAX, Round};
+use crate::durability::roster::{Decision, EARLIER_DECISIONS_MAX, Round};
 use crate::exclusive::{Change, Exclusive};
-use crate::leases::sealed_for;
+use crate::leases::sealed_successors;
 use orbweave_model::{NodeId, Signature, WorkloadName, wire};
 use std::collections::BTreeMap;
 
@@ -15,12 +17,12 @@ use std::collections::BTreeMap;
 #[derive(Debug, Default)]
 pub(super) struct History {
     /// The number of the specification's voter set.
-    first: u64,
-    /// Each with the voters that signed it.
+    first_set_number: u64,
+    /// The decisions, each with the voter set that signed it.
     decisions: Vec<(Vec<NodeId>, Decision)>,
 }
 
-/// The statement that a voter signs when it accepts successors.
+/// Encodes the statement that a voter signs when it accepts `next` as the next voters.
 pub(super) fn statement(name: &WorkloadName, voters: &Exclusive, round: Round, next: &[NodeId]) -> Vec<u8> {
     wire::encode(&("next voters", name, voters.change(), voters.lenders(), round, next))
 }
@@ -34,28 +36,26 @@ impl History {
         &mut self,
         ctx: &Context,
         name: &WorkloadName,
-        seen: &Seen,
+        seen: &PublishedRecords,
         mut voters: Exclusive,
     ) -> Exclusive {
-        // Of two changes made at once, the specification may name the one that was not sealed.
+        // After two concurrent changes, the specification may name the one that was not sealed.
         if let Some(next) = &mut voters.next
-            && let Some(sealed) = sealed_for(&voters.voters, next.after, &seen.votes)
+            && let Some(sealed) = sealed_successors(&voters.voters, next.after, &seen.votes)
         {
             *next = sealed;
         }
-        self.first = voters.change().number();
+        self.first_set_number = voters.change().number();
         let known = std::mem::take(&mut self.decisions);
         loop {
             let is_next = |(signers, decision): &&(Vec<NodeId>, Decision)| {
                 decision.after == voters.change() && signers == voters.lenders()
             };
             let decision = known.iter().find(is_next).map(|(_, decision)| decision.clone());
-            let decision = decision.or_else(|| find(ctx, name, seen, &voters));
+            let decision = decision.or_else(|| find_decision(ctx, name, seen, &voters));
             let decided = decision.as_ref().map(|decision| voters.followed_by(decision.voters.clone()));
-            let sealed = sealed_for(voters.lenders(), voters.change(), &seen.votes).map(|next| Exclusive {
-                voters: voters.lenders().to_vec(),
-                lease_ms: voters.lease_ms,
-                next: Some(next),
+            let sealed = sealed_successors(voters.lenders(), voters.change(), &seen.votes).map(|next| {
+                Exclusive { voters: voters.lenders().to_vec(), lease_ms: voters.lease_ms, next: Some(next) }
             });
             let Some(next) =
                 sealed.or(decided.clone()).filter(|next| next.change().number() > voters.change().number())
@@ -69,9 +69,12 @@ impl History {
         }
     }
 
-    /// The history to publish: the verified decisions, and those published before that other nodes may need.
+    /// Returns the history to publish: the verified decisions, plus previously published ones that other
+    /// nodes may need.
     pub fn merged_with(&self, published: &[Decision]) -> Vec<Decision> {
-        let is_needed = |decision: &&Decision| decision.after.number() + EARLIER_MAX as u64 >= self.first;
+        let is_needed = |decision: &&Decision| {
+            decision.after.number() + EARLIER_DECISIONS_MAX as u64 >= self.first_set_number
+        };
         let all =
             self.decisions.iter().map(|(_, decision)| decision).chain(published.iter().filter(is_needed));
         let mut merged = BTreeMap::<Change, &Decision>::new();
@@ -82,8 +85,14 @@ impl History {
     }
 }
 
-/// A valid decision on the successors of these voters: from any roster's history, or from their election.
-fn find(ctx: &Context, name: &WorkloadName, seen: &Seen, voters: &Exclusive) -> Option<Decision> {
+/// Finds a valid decision on the successors of `voters`, in any roster's history or in their current
+/// election.
+fn find_decision(
+    ctx: &Context,
+    name: &WorkloadName,
+    seen: &PublishedRecords,
+    voters: &Exclusive,
+) -> Option<Decision> {
     let after = voters.change();
     let published =
         seen.rosters.values().filter_map(|roster| roster.history.iter().find(|d| d.after == after));
@@ -100,11 +109,11 @@ fn find(ctx: &Context, name: &WorkloadName, seen: &Seen, voters: &Exclusive) -> 
         voters: next.to_vec(),
         signatures,
     });
-    published.cloned().chain(elected).find_map(|decision| verified(ctx, name, voters, decision))
+    published.cloned().chain(elected).find_map(|decision| verify_decision(ctx, name, voters, decision))
 }
 
-/// The decision with just the signatures that it needs, if a majority signed it.
-fn verified(
+/// Returns the decision with only a quorum of valid signatures, or `None` if no majority signed it.
+fn verify_decision(
     ctx: &Context,
     name: &WorkloadName,
     voters: &Exclusive,

@@ -20,11 +20,13 @@ mod report;
 mod roles;
 pub(crate) mod view;
 
-pub(crate) use planning::{first_voters, repaired_now};
+pub(crate) use planning::{first_voters, voters_after_immediate_repair};
 pub(crate) use remote::RemoteVoters;
 
 use crate::context::Context;
-use crate::durability::roster::{CopyProgress, EARLIER_MAX, HISTORY_MAX, Roster, USAGES_MAX, Usage};
+use crate::durability::roster::{
+    CopyProgress, EARLIER_DECISIONS_MAX, HISTORY_MAX, Roster, USAGES_MAX, Usage,
+};
 use crate::durability::{MAINTENANCE_TIME, Obstacle, REPLACE_AFTER, VoterOrder};
 use crate::exclusive::{Change, Exclusive};
 use crate::replica::Digest;
@@ -35,57 +37,61 @@ use orbweave_model::{Mono, NodeId, WorkloadName, wire};
 use orbweave_state::record::RecordKind;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
-use view::{Group, Local, Reach};
+use view::{Group, Local, Reachability};
 
-/// A voter waits so long for each live voter before it, and then invites new voters itself.
-const TURN: Duration = Duration::from_secs(5);
-/// An invited node that has not responded, or has made no progress, for so long gives way to another.
-const RESPONDS_WITHIN: Duration = Duration::from_secs(15);
-const PROGRESSES_WITHIN: Duration = Duration::from_secs(600);
-/// It is the last choice for so long.
-const AVOIDED: Duration = Duration::from_secs(600);
-/// A voter looks for writes that it missed this soon after any voter was unreachable, and this often even if no
-/// [digests](drift) differ.
-const CATCH_UP_AFTER: Duration = Duration::from_secs(2);
-const CATCH_UP_EVERY: (Duration, Duration) = (Duration::from_secs(3_000), Duration::from_secs(4_200));
-/// Between two rosters that differ only in progress, or in sizes.
-const PROGRESS_EVERY: Duration = Duration::from_secs(1);
-const USAGE_EVERY: Duration = Duration::from_secs(2);
-/// Sizes that have changed by less than this part are published only after the longer time.
-const USAGE_STEP: u64 = 8;
-const SMALL_USAGE_EVERY: Duration = Duration::from_secs(60);
+/// Time that a voter waits per higher-ranked live voter before it invites new voters itself.
+const INVITE_DELAY_PER_RANK: Duration = Duration::from_secs(5);
+/// Time after which an invited node that has not responded is replaced by another. `COPY_STALL_TIMEOUT`
+/// applies instead once the node has started to copy.
+const INVITE_RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
+const COPY_STALL_TIMEOUT: Duration = Duration::from_secs(600);
+/// Time for which an invited node that stalled or became unreachable is the last choice as a voter.
+const AVOID_DURATION: Duration = Duration::from_secs(600);
+/// Delay before a voter checks for missed writes after any voter was unreachable. It also checks every
+/// `CATCH_UP_INTERVAL`, even if no [digests](drift) differ.
+const CATCH_UP_DELAY: Duration = Duration::from_secs(2);
+const CATCH_UP_INTERVAL: (Duration, Duration) = (Duration::from_secs(3_000), Duration::from_secs(4_200));
+/// Minimum interval between rosters that differ only in copy progress. `USAGE_INTERVAL` is the equivalent for
+/// store sizes.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
+const USAGE_INTERVAL: Duration = Duration::from_secs(2);
+/// A store size that changes by at most its previous value divided by this is published only after
+/// `SMALL_USAGE_INTERVAL`.
+const USAGE_CHANGE_DIVISOR: u64 = 8;
+const SMALL_USAGE_INTERVAL: Duration = Duration::from_secs(60);
 
-/// This node's part in choosing voters.
+/// This node's state in the voter replacement protocol.
 #[derive(Debug)]
 pub(crate) struct Voters {
-    groups: BTreeMap<WorkloadName, State>,
-    /// Groups to review.
+    groups: BTreeMap<WorkloadName, GroupState>,
+    /// Groups that need a review.
     touched: BTreeSet<WorkloadName>,
-    /// Since when voters have been unreachable.
-    missing: BTreeMap<NodeId, Mono>,
-    /// Invited nodes that failed, and until when they are the last choice.
-    avoided: BTreeMap<NodeId, Mono>,
+    /// The time at which each unreachable voter became unreachable.
+    unreachable_since: BTreeMap<NodeId, Mono>,
+    /// Invited nodes that failed, each with the time until which it is the last choice.
+    avoided_until: BTreeMap<NodeId, Mono>,
     replace_after: Duration,
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct GroupState {
     history: History,
     /// The roster that this node published last.
-    own: Option<Roster>,
+    own_roster: Option<Roster>,
     published_at: Mono,
     usage_at: Mono,
-    /// Since when it has seen the need for a change.
-    wanted_since: Option<Mono>,
+    /// The time at which this node first saw that the voters need to change.
+    change_needed_since: Option<Mono>,
     /// The last progress of each invited node, and when it was made.
     progress: BTreeMap<NodeId, (Option<CopyProgress>, Mono)>,
     /// The proposed voters that have stopped making progress.
     stalled: BTreeSet<NodeId>,
     campaign: election::Campaign,
-    /// When it next looks for writes that it missed. That is at once after a start.
+    /// Time of the next check for missed writes. After a start, the check is due immediately.
     next_catch_up: Mono,
     drift: Drift,
-    /// The nodes that it deals with in this group. Empty unless it is, was or will be a voter.
+    /// The nodes that this node communicates with in this group. Empty unless it is a current, previous or
+    /// future voter.
     peers: BTreeSet<NodeId>,
     holds_data: bool,
     is_replaced: bool,
@@ -96,8 +102,8 @@ impl Default for Voters {
         Self {
             groups: BTreeMap::new(),
             touched: BTreeSet::new(),
-            missing: BTreeMap::new(),
-            avoided: BTreeMap::new(),
+            unreachable_since: BTreeMap::new(),
+            avoided_until: BTreeMap::new(),
             replace_after: REPLACE_AFTER,
         }
     }
@@ -112,13 +118,13 @@ impl Voters {
         self.touched.insert(name.clone());
     }
 
-    /// Marks the groups in which this node has a part for review, and forgets what has expired.
+    /// Marks the groups that this node participates in for review, and removes expired entries.
     pub fn tick(&mut self, now: Mono) {
         let involved = self.groups.iter().filter(|(_, state)| !state.peers.is_empty() || !state.is_replaced);
         self.touched.extend(involved.map(|(name, _)| name.clone()));
-        self.avoided.retain(|_, until| now < *until);
+        self.avoided_until.retain(|_, until| now < *until);
         let groups = &self.groups;
-        self.missing.retain(|node, _| groups.values().any(|state| state.peers.contains(node)));
+        self.unreachable_since.retain(|node, _| groups.values().any(|state| state.peers.contains(node)));
     }
 
     pub fn has_touched(&self) -> bool {
@@ -129,51 +135,52 @@ impl Voters {
         std::mem::take(&mut self.touched)
     }
 
-    /// The workload has no voters any more.
+    /// Clears the state of a workload that has no voters.
     pub fn forget(&mut self, name: &WorkloadName) {
-        // Its own roster stays: the specification may come back.
+        // Keep this node's roster, because the specification may come back.
         match self.groups.get_mut(name) {
-            Some(state) if state.own.is_some() => {
-                *state = State { own: state.own.take(), ..State::default() }
+            Some(state) if state.own_roster.is_some() => {
+                *state = GroupState { own_roster: state.own_roster.take(), ..GroupState::default() }
             }
             _ => drop(self.groups.remove(name)),
         }
     }
 
-    /// The nodes that this one deals with in a group.
+    /// Returns the nodes that this node communicates with in a group.
     pub fn peers(&self, name: &WorkloadName) -> impl Iterator<Item = NodeId> {
         self.groups.get(name).into_iter().flat_map(|state| state.peers.iter().copied())
     }
 
-    /// Whether this node is a voter, a future one, or a previous one that is still needed.
+    /// Returns whether this node is a current voter, a future voter, or a previous voter that is still
+    /// needed.
     pub fn holds_data(&self, name: &WorkloadName) -> bool {
         self.groups.get(name).is_some_and(|state| state.holds_data)
     }
 
-    /// Whether others have all of a workload's data, so that this node may delete its own.
+    /// Returns whether other nodes have all of a workload's data, so that this node may delete its copy.
     pub fn is_replaced(&self, name: &WorkloadName) -> bool {
         self.groups.get(name).is_some_and(|state| state.is_replaced)
     }
 
-    /// The term whose data this node no longer has.
-    pub fn discarded(&self, name: &WorkloadName) -> Option<Change> {
-        self.groups.get(name)?.own.as_ref()?.discarded
+    /// Returns the voter term whose data this node has discarded.
+    pub fn discarded_term(&self, name: &WorkloadName) -> Option<Change> {
+        self.groups.get(name)?.own_roster.as_ref()?.discarded
     }
 
-    /// The copy that this node needs.
+    /// Returns the plan for the data that this node needs to copy, if any.
     pub fn copy_plan(&self, now: Mono, group: &Group<'_>) -> Option<CopyPlan> {
         let is_behind = self.groups.get(group.name).is_some_and(|state| state.next_catch_up <= now);
-        group.copy_plan(self.discarded(group.name), is_behind)
+        group.copy_plan(self.discarded_term(group.name), is_behind)
     }
 
     pub fn on_caught_up(&mut self, ctx: &mut Context, name: &WorkloadName) {
         if let Some(state) = self.groups.get_mut(name) {
             state.drift.on_caught_up(ctx.now.mono, state.next_catch_up);
-            state.next_catch_up = ctx.now.mono + ctx.jitter(CATCH_UP_EVERY.0, CATCH_UP_EVERY.1);
+            state.next_catch_up = ctx.now.mono + ctx.jitter(CATCH_UP_INTERVAL.0, CATCH_UP_INTERVAL.1);
         }
     }
 
-    /// Schedules a catch-up if digests have differed. Returns whether the local one is to be sent now.
+    /// Schedules a catch-up if digests have differed. Returns whether to send the local digest now.
     pub fn check_drift(&mut self, now: Mono, name: &WorkloadName, own: Digest) -> bool {
         let Some(state) = self.groups.get_mut(name) else { return false };
         if state.drift.needs_catch_up(now, own.keys) {
@@ -182,7 +189,7 @@ impl Voters {
         state.drift.is_due(now, own.sum)
     }
 
-    /// The digest of one of the current `voters`.
+    /// Handles a digest received from one of the current `voters`.
     pub fn on_digest(
         &mut self,
         now: Mono,
@@ -195,10 +202,11 @@ impl Voters {
         }
     }
 
-    /// A roster of this node from its disk, or from a peer that remembers more than its disk does.
-    pub fn adopt(&mut self, name: &WorkloadName, mut roster: Roster) {
+    /// Merges a roster of this node that was restored from disk, or received from a peer that has a newer
+    /// version than the disk.
+    pub fn merge_own_roster(&mut self, name: &WorkloadName, mut roster: Roster) {
         let state = self.groups.entry(name.clone()).or_default();
-        if let Some(own) = state.own.take() {
+        if let Some(own) = state.own_roster.take() {
             let rank = |roster: &Roster| {
                 let election = roster.election.as_ref();
                 election.map(|e| (e.after, e.promised, e.accepted.as_ref().map(|accepted| accepted.round)))
@@ -207,14 +215,14 @@ impl Voters {
                 roster.election = own.election;
             }
             roster.discarded = roster.discarded.max(own.discarded);
-            // It differs from the next roster, so that one is published.
+            // Make it differ from the next roster, which forces that one to be published.
             roster.zone.clear();
         }
-        state.own = Some(roster);
+        state.own_roster = Some(roster);
         self.touch(name);
     }
 
-    /// Takes the next step in a group, and publishes this node's roster if it has changed.
+    /// Advances the protocol for a group, and publishes this node's roster if it has changed.
     pub fn review(&mut self, ctx: &mut Context, group: &Group<'_>, local: Local<'_>) {
         let now = ctx.now.mono;
         let is_learner = group.is_learner(ctx.me);
@@ -223,10 +231,10 @@ impl Voters {
         let is_involved = is_voter || is_learner || (group.voters.names(&ctx.me) && !is_replaced);
         let mut peers = BTreeSet::new();
         if is_involved {
-            peers.extend(group.voters.lenders().iter().chain(group.previous()).copied());
+            peers.extend(group.voters.lenders().iter().chain(group.previous_voters()).copied());
             peers.extend(group.invited());
         }
-        let missing = if is_voter { self.note_missing(now, group) } else { Vec::new() };
+        let missing = if is_voter { self.track_unreachable(now, group) } else { Vec::new() };
         let invitation = self.invite(ctx, group);
         let state = self.groups.entry(group.name.clone()).or_default();
         (state.peers, state.holds_data, state.is_replaced) = (peers, is_involved, is_replaced);
@@ -235,29 +243,31 @@ impl Voters {
                 && group.rosters.get(voter).is_some_and(|roster| roster.missing.contains(&ctx.me))
         };
         if !missing.is_empty() || !group.tenure.is_current || group.voters.lenders().iter().any(is_missed) {
-            state.next_catch_up = now + CATCH_UP_AFTER;
+            state.next_catch_up = now + CATCH_UP_DELAY;
         }
-        if !is_involved && state.own.is_none() {
+        if !is_involved && state.own_roster.is_none() {
             return;
         }
-        let mut roster = state.own.clone().unwrap_or_default();
+        let mut roster = state.own_roster.clone().unwrap_or_default();
         if is_involved {
-            roster.life = local.life.map(|life| (life, local.info.generation));
+            roster.incarnation = local.incarnation.map(|life| (life, local.info.generation));
             roster.certificate = local.info.certificate.to_vec();
             (roster.zone, roster.addresses) = (local.info.zone.clone(), local.info.addresses.clone());
         }
         roster.history = state.history.merged_with(&roster.history);
-        if !is_involved && group.others_have(&roster.history) {
+        if !is_involved && group.any_voter_has_history(&roster.history) {
             roster.history.clear();
         }
         if let Some(votes) = group.votes.get(&ctx.me) {
             roster.term = votes.change.unwrap_or_default();
-            roster.seal = votes.seals.iter().flatten().last().filter(|_| group.since.is_some()).cloned();
+            roster.seal =
+                votes.seals.iter().flatten().last().filter(|_| group.stores_created_at.is_some()).cloned();
         }
         if !is_voter && (is_learner || is_replaced) {
             roster.discarded = Some(group.tenure.term);
         }
-        roster.has_data = is_involved && !group.tenure.is_lost && roster.discarded != Some(roster.term);
+        roster.has_data =
+            is_involved && !group.tenure.has_lost_state && roster.discarded != Some(roster.term);
         let is_ready = |order: &&VoterOrder| group.are_ready(&order.voters, &state.stalled);
         let target = invitation.as_ref().filter(is_ready).map(|order| &*order.voters);
         roster.election = state.campaign.step(ctx, group, roster.election.take(), target);
@@ -265,48 +275,50 @@ impl Voters {
         roster.lost_objects = if is_voter { local.lost_objects } else { 0 };
         // The data of exclusive work is small, and moves with the switch.
         let ready = CopyProgress { base: group.voters.change(), percent: 100, is_ready: true };
-        let copy = if group.since.is_some() { local.copy } else { is_learner.then_some(ready) };
+        let copy = if group.stores_created_at.is_some() { local.copy } else { is_learner.then_some(ready) };
         let mut usage = if is_voter && group.tenure.is_current { local.usage } else { Vec::new() };
         usage.truncate(USAGES_MAX);
         state.publish(ctx, group.name, roster, (copy, usage));
     }
 
-    /// Notes since when the voters of a group have been unreachable, and returns those that are.
-    fn note_missing(&mut self, now: Mono, group: &Group<'_>) -> Vec<NodeId> {
+    /// Records when each voter of a group became unreachable, and returns the unreachable voters.
+    fn track_unreachable(&mut self, now: Mono, group: &Group<'_>) -> Vec<NodeId> {
         let mut missing = Vec::new();
         for voter in group.voters.lenders() {
-            if group.nodes.member(*voter).reach == Reach::Alive {
-                self.missing.remove(voter);
+            if group.nodes.member(*voter).reachability == Reachability::Alive {
+                self.unreachable_since.remove(voter);
             } else {
-                self.missing.entry(*voter).or_insert(now);
+                self.unreachable_since.entry(*voter).or_insert(now);
                 missing.push(*voter);
             }
         }
         missing
     }
 
-    /// Whether a voter has been unreachable for so long that it is replaced.
+    /// Returns whether a voter has been unreachable long enough to be replaced.
     fn is_overdue(&self, now: Mono, node: NodeId, keeps_data: bool) -> bool {
         let delay = if keeps_data { self.replace_after.max(MAINTENANCE_TIME) } else { self.replace_after };
-        self.missing.get(&node).is_some_and(|since| now.since(*since) >= delay)
+        self.unreachable_since.get(&node).is_some_and(|since| now.since(*since) >= delay)
     }
 
-    /// The voters that this node proposes, if it is its turn.
+    /// Returns the voters that this node proposes, or `None` if no change is needed or a higher-ranked voter
+    /// should propose it.
     fn invite(&mut self, ctx: &Context, group: &Group<'_>) -> Option<VoterOrder> {
         let (now, after) = (ctx.now.mono, group.voters.change());
-        let may_propose = group.tenure.is_current && !group.tenure.is_lost && group.is_followed();
+        let may_propose =
+            group.tenure.is_current && !group.tenure.has_lost_state && group.has_quorum_joined();
         let wanted = if may_propose { self.plan(now, group).ok().flatten() } else { None };
         let state = self.groups.entry(group.name.clone()).or_default();
         let Some(voters) = wanted else {
-            state.wanted_since = None;
+            state.change_needed_since = None;
             state.progress.clear();
             return None;
         };
-        let since = *state.wanted_since.get_or_insert(now);
+        let since = *state.change_needed_since.get_or_insert(now);
         let earlier = group.voters.lenders().iter().take_while(|voter| **voter != ctx.me);
         let earlier: Vec<NodeId> = earlier.copied().filter(|voter| group.can_elect(*voter)).collect();
         let is_proposed = earlier.iter().any(|voter| group.invitation_of(*voter).is_some());
-        if is_proposed || now < since + TURN * earlier.len() as u32 {
+        if is_proposed || now < since + INVITE_DELAY_PER_RANK * earlier.len() as u32 {
             return None;
         }
         state.progress.retain(|node, _| voters.contains(node));
@@ -317,30 +329,31 @@ impl Voters {
             if *last != copy {
                 (*last, *at) = (copy, now);
             }
-            let within = if copy.is_some() { PROGRESSES_WITHIN } else { RESPONDS_WITHIN };
+            let within = if copy.is_some() { COPY_STALL_TIMEOUT } else { INVITE_RESPONSE_TIMEOUT };
             let is_stalled = now.since(*at) >= within && !copy.is_some_and(|copy| copy.is_ready);
             state.stalled.extend(is_stalled.then_some(*node));
             if (is_stalled || !group.is_alive(*node)) && !group.voters.lenders().contains(node) {
-                self.avoided.insert(*node, now + AVOIDED);
+                self.avoided_until.insert(*node, now + AVOID_DURATION);
             }
         }
         Some(VoterOrder { after, voters })
     }
 
-    /// The next voters: none if the current ones are fine, or the reason why they cannot be replaced.
+    /// Returns the next voters, `None` if no change is needed, or the reason why the current voters cannot be
+    /// replaced.
     fn plan(&self, now: Mono, group: &Group<'_>) -> Result<Option<Vec<NodeId>>, Obstacle> {
         let is_overdue = |node, keeps_data| self.is_overdue(now, node, keeps_data);
-        let wanted = planning::next_voters(group, is_overdue, |node| self.avoided.contains_key(&node));
+        let wanted = planning::next_voters(group, is_overdue, |node| self.avoided_until.contains_key(&node));
         let is_full = self.groups.get(group.name).is_some_and(|state| state.history.len() >= HISTORY_MAX);
         if is_full && matches!(wanted, Ok(Some(_))) { Err(Obstacle::HistoryFull) } else { wanted }
     }
 
-    /// The current voters, from those in the specification and the changes since.
+    /// Returns the current voters, derived from those in the specification and the changes since then.
     pub fn resolve(
         &mut self,
         ctx: &Context,
         name: &WorkloadName,
-        seen: &view::Seen,
+        seen: &view::PublishedRecords,
         first: Exclusive,
     ) -> Exclusive {
         self.touch(name);
@@ -348,8 +361,9 @@ impl Voters {
     }
 }
 
-impl State {
-    /// Publishes a roster if it has changed. Progress and sizes change all the time, so they alone wait.
+impl GroupState {
+    /// Publishes a roster if it has changed. Changes that affect only progress or sizes are rate-limited,
+    /// because they are frequent.
     fn publish(
         &mut self,
         ctx: &mut Context,
@@ -359,27 +373,31 @@ impl State {
     ) {
         let now = ctx.now.mono;
         let stage = |copy: Option<CopyProgress>| copy.map(|copy| (copy.base, copy.is_ready));
-        let usage_every = if differs_much(&roster.usage, &usage) { USAGE_EVERY } else { SMALL_USAGE_EVERY };
-        let is_due = self.own.as_ref() != Some(&roster)
+        let usage_every = if usage_changed_significantly(&roster.usage, &usage) {
+            USAGE_INTERVAL
+        } else {
+            SMALL_USAGE_INTERVAL
+        };
+        let is_due = self.own_roster.as_ref() != Some(&roster)
             || stage(roster.copy) != stage(copy)
-            || (roster.copy != copy && now >= self.published_at + PROGRESS_EVERY)
+            || (roster.copy != copy && now >= self.published_at + PROGRESS_INTERVAL)
             || (roster.usage != usage && now >= self.usage_at + usage_every);
-        if !is_due || !ctx.disk.writes() {
+        if !is_due || !ctx.disk.is_writable() {
             return;
         }
         if roster.usage != usage {
             self.usage_at = now;
         }
         (roster.copy, roster.usage) = (copy, usage);
-        roster.history.drain(..roster.history.len().saturating_sub(HISTORY_MAX + EARLIER_MAX));
+        roster.history.drain(..roster.history.len().saturating_sub(HISTORY_MAX + EARLIER_DECISIONS_MAX));
         ctx.publish(RecordKind::ROSTER, name.as_str(), wire::encode(&roster), Vec::new());
-        (self.own, self.published_at) = (Some(roster), now);
+        (self.own_roster, self.published_at) = (Some(roster), now);
     }
 }
 
-fn differs_much(old: &[Usage], new: &[Usage]) -> bool {
+fn usage_changed_significantly(old: &[Usage], new: &[Usage]) -> bool {
     let differs = |(old, new): (&Usage, &Usage)| {
-        old.store != new.store || old.bytes.abs_diff(new.bytes) > old.bytes / USAGE_STEP
+        old.store != new.store || old.bytes.abs_diff(new.bytes) > old.bytes / USAGE_CHANGE_DIVISOR
     };
     old.len() != new.len() || old.iter().zip(new).any(differs)
 }

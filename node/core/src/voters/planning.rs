@@ -1,6 +1,6 @@
-//! Which nodes are to be the voters.
+//! Selects the nodes that should be voters.
 
-use super::view::{Group, Nodes, Reach};
+use super::view::{Group, Nodes, Reachability};
 use crate::common::Quorum;
 use crate::durability::{COPIES, Obstacle, VoterOrder};
 use orbweave_model::{Labels, NodeId, WorkloadName};
@@ -8,7 +8,7 @@ use orbweave_scheduler::rank;
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-/// The voters of new stores: three, or one where fewer nodes can be voters.
+/// Selects the voters for new stores: three, or one if there are fewer than three candidates.
 pub(crate) fn first_voters(
     name: &WorkloadName,
     nodes: &dyn Nodes,
@@ -20,18 +20,25 @@ pub(crate) fn first_voters(
     let spreads = across_zones || !nodes.has_large_zone();
     let count = if candidates.len() < COPIES { 1 } else { COPIES };
     let home = (spreads || is_large || count == 1).then_some(zone);
-    let choice =
-        Choice { name, nodes, spreads, home, bytes: 0, invited: BTreeSet::new(), is_avoided: &|_| false };
-    choice.extended(Vec::new(), candidates, count)
+    let choice = VoterSelector {
+        name,
+        nodes,
+        spread_zones: spreads,
+        home_zone: home,
+        required_bytes: 0,
+        invited: BTreeSet::new(),
+        is_avoided: &|_| false,
+    };
+    choice.add_best_candidates(Vec::new(), candidates, count)
 }
 
-/// The voters after the next repair, without any delay for unreachable ones.
-pub(crate) fn repaired_now(group: &Group<'_>) -> Vec<NodeId> {
-    let next = repaired(group, |_, _| true, &|_| false).ok().flatten();
+/// Returns the voters after the next repair, ignoring the replacement delay for unreachable voters.
+pub(crate) fn voters_after_immediate_repair(group: &Group<'_>) -> Vec<NodeId> {
+    let next = plan_repair(group, |_, _| true, &|_| false).ok().flatten();
     next.unwrap_or_else(|| group.voters.lenders().to_vec())
 }
 
-/// The voters that should follow the current ones. None if these are fine.
+/// Returns the voters that should replace the current ones, or `None` if no change is needed.
 pub(super) fn next_voters(
     group: &Group<'_>,
     is_overdue: impl Fn(NodeId, bool) -> bool,
@@ -46,56 +53,59 @@ pub(super) fn next_voters(
     let is_open = |order: &VoterOrder| order.after == group.voters.change() && !is_same(&order.voters);
     let wanted = match &group.order {
         Some(order) if is_open(order) && is_feasible(group, &order.voters) => Some(order.voters.clone()),
-        _ => repaired(group, is_overdue, &is_avoided).or_else(|obstacle| quorum(group).and(Err(obstacle)))?,
+        _ => plan_repair(group, is_overdue, &is_avoided)
+            .or_else(|obstacle| check_quorum(group).and(Err(obstacle)))?,
     };
 
     let Some(next) = wanted.filter(|next| !is_same(next)) else { return Ok(None) };
-    quorum(group).map(|()| Some(next))
+    check_quorum(group).map(|()| Some(next))
 }
 
-/// Whether the voters can hold an election.
-fn quorum(group: &Group<'_>) -> Result<(), Obstacle> {
+/// Checks that a quorum of the voters can hold an election.
+fn check_quorum(group: &Group<'_>) -> Result<(), Obstacle> {
     let voters = Quorum(group.voters.lenders());
-    if !voters.is_most(|voter| group.is_alive(*voter) && group.has_joined(*voter)) {
+    if !voters.has_majority(|voter| group.is_alive(*voter) && group.has_joined(*voter)) {
         Err(Obstacle::NoQuorum)
-    } else if !voters.is_most(|voter| group.can_elect(*voter)) {
+    } else if !voters.has_majority(|voter| group.can_elect(*voter)) {
         Err(Obstacle::VotersTooOld)
     } else {
         Ok(())
     }
 }
 
-/// An order whose new voters are gone must not block repairs.
+/// Returns whether an operator's order for `voters` can be carried out. An order whose new voters are
+/// unavailable must not block repairs.
 fn is_feasible(group: &Group<'_>, voters: &[NodeId]) -> bool {
     let is_fine = |node: &NodeId| {
         group.voters.lenders().contains(node)
             || (group.is_alive(*node) && !group.nodes.member(*node).is_drained)
     };
-    voters.iter().all(is_fine) && Quorum(voters).is_most(|node| group.is_alive(*node))
+    voters.iter().all(is_fine) && Quorum(voters).has_majority(|node| group.is_alive(*node))
 }
 
-/// The voters after the most urgent repair.
-fn repaired(
+/// Returns the voters after the most urgent repair, or `None` if no repair is needed.
+fn plan_repair(
     group: &Group<'_>,
     is_overdue: impl Fn(NodeId, bool) -> bool,
     is_avoided: &dyn Fn(NodeId) -> bool,
 ) -> Result<Option<Vec<NodeId>>, Obstacle> {
     let (current, nodes) = (group.voters.lenders(), group.nodes);
-    // A missing copy comes before one that is only to move.
+    // Restoring a missing copy takes priority over moving an available one.
     let urgency = |node: &NodeId| {
         let member = nodes.member(*node);
-        let is_leaving = member.reach == Reach::Revoked
+        let is_leaving = member.reachability == Reachability::Revoked
             || (member.is_drained && !member.keeps_data)
-            || (member.reach == Reach::Unreachable && is_overdue(*node, member.keeps_data));
-        is_leaving.then_some(member.reach != Reach::Alive)
+            || (member.reachability == Reachability::Unreachable && is_overdue(*node, member.keeps_data));
+        is_leaving.then_some(member.reachability != Reachability::Alive)
     };
     let leaving = current.iter().filter(|node| urgency(node).is_some()).max_by_key(|node| urgency(node));
-    let waits = current.iter().map(|node| nodes.member(*node)).find_map(|member| match member.reach {
-        _ if member.keeps_data => Some(Obstacle::Maintenance),
-        Reach::Alive => None,
-        _ => Some(Obstacle::WaitingForVoter),
-    });
-    // An operator chose exactly these.
+    let wait_reason =
+        current.iter().map(|node| nodes.member(*node)).find_map(|member| match member.reachability {
+            _ if member.keeps_data => Some(Obstacle::Maintenance),
+            Reachability::Alive => None,
+            _ => Some(Obstacle::WaitingForVoter),
+        });
+    // The current voters were chosen explicitly by an operator.
     let is_pinned = group
         .order
         .as_ref()
@@ -105,64 +115,79 @@ fn repaired(
     let zone_of = |node: &NodeId| nodes.member(*node).zone;
     let crowded =
         (1..current.len()).rfind(|i| current[..*i].iter().any(|n| zone_of(n) == zone_of(&current[*i])));
-    let is_stores = group.since.is_some();
-    // Voters that span zones keep doing so, although a zone has three nodes while one is being replaced.
+    let is_stores = group.stores_created_at.is_some();
+    // Voters that span zones stay spread, even if a zone temporarily has three nodes while one is being
+    // replaced.
     let spans = current.iter().filter_map(zone_of).collect::<BTreeSet<_>>().len() > 1;
     let spreads = || is_stores && (group.across_zones || spans || !nodes.has_large_zone());
-    let crowded = crowded.filter(|_| !is_pinned && waits.is_none() && spreads());
+    let crowded = crowded.filter(|_| !is_pinned && wait_reason.is_none() && spreads());
     if leaving.is_none() && !grows && crowded.is_none() {
-        return waits.map_or(Ok(None), Err);
+        return wait_reason.map_or(Ok(None), Err);
     }
     let home = current.iter().find_map(zone_of);
     let mut candidates = nodes.candidates();
     candidates.retain(|node| !current.contains(node) && (is_stores || zone_of(node) == home));
-    let bytes = group.rosters.values().map(|roster| memory_of(&roster.usage)).max().unwrap_or(0);
+    let bytes = group.rosters.values().map(|roster| required_memory(&roster.usage)).max().unwrap_or(0);
     let invited = group.invited().collect();
-    let choice = Choice { name: group.name, nodes, spreads: spreads(), home, bytes, invited, is_avoided };
+    let choice = VoterSelector {
+        name: group.name,
+        nodes,
+        spread_zones: spreads(),
+        home_zone: home,
+        required_bytes: bytes,
+        invited,
+        is_avoided,
+    };
     let without = |gone: &NodeId| current.iter().copied().filter(|node| node != gone).collect::<Vec<_>>();
     let staying: Vec<NodeId> = current.iter().copied().filter(|node| urgency(node).is_none()).collect();
     if grows && staying.len() + candidates.len() >= COPIES {
-        return Ok(Some(choice.extended(staying, &candidates, COPIES)));
+        return Ok(Some(choice.add_best_candidates(staying, &candidates, COPIES)));
     }
     match (leaving, crowded) {
         (Some(gone), _) if !candidates.is_empty() => {
-            Ok(Some(choice.extended(without(gone), &candidates, current.len())))
+            Ok(Some(choice.add_best_candidates(without(gone), &candidates, current.len())))
         }
         (None, Some(position)) if !grows => {
             candidates
                 .retain(|node| !is_avoided(*node) && current.iter().all(|n| zone_of(n) != zone_of(node)));
-            let next = choice.extended(without(&current[position]), &candidates, current.len());
+            let next = choice.add_best_candidates(without(&current[position]), &candidates, current.len());
             Ok((next.len() == current.len()).then_some(next))
         }
-        (None, _) => Err(waits.unwrap_or(Obstacle::NoSpareNode)),
+        (None, _) => Err(wait_reason.unwrap_or(Obstacle::NoSpareNode)),
         _ => Err(Obstacle::NoSpareNode),
     }
 }
 
-/// Key-value stores are in memory. Objects are not.
-fn memory_of(usage: &[crate::durability::roster::Usage]) -> u64 {
+/// Returns the memory that a voter needs. Only key-value stores count, because objects are not held in
+/// memory.
+fn required_memory(usage: &[crate::durability::roster::Usage]) -> u64 {
     let stores = usage.iter().filter(|usage| crate::object::container_of(&usage.store).is_none());
     stores.fold(0, |bytes, usage| bytes.saturating_add(usage.bytes))
 }
 
-/// The preferences among candidates.
-struct Choice<'a> {
+/// The criteria for ranking voter candidates.
+struct VoterSelector<'a> {
     name: &'a WorkloadName,
     nodes: &'a dyn Nodes,
-    /// Voters are to be in different zones. Otherwise they are to be in one.
-    spreads: bool,
+    /// Whether to place voters in different zones rather than in the same zone.
+    spread_zones: bool,
     /// The preferred zone of the first voter.
-    home: Option<&'a str>,
-    /// The memory that a voter needs.
-    bytes: u64,
+    home_zone: Option<&'a str>,
+    /// The memory that a voter needs, in bytes.
+    required_bytes: u64,
     /// Nodes that have started to copy.
     invited: BTreeSet<NodeId>,
     is_avoided: &'a dyn Fn(NodeId) -> bool,
 }
 
-impl Choice<'_> {
-    /// Adds the best candidates to some voters, up to a count.
-    fn extended(&self, mut voters: Vec<NodeId>, candidates: &[NodeId], count: usize) -> Vec<NodeId> {
+impl VoterSelector<'_> {
+    /// Adds the best candidates to `voters` until there are `count`.
+    fn add_best_candidates(
+        &self,
+        mut voters: Vec<NodeId>,
+        candidates: &[NodeId],
+        count: usize,
+    ) -> Vec<NodeId> {
         let mut ranked = rank::placers(self.name.as_str(), 0, candidates.iter().copied(), candidates.len());
         let in_zone =
             |nodes: &[NodeId], zone| nodes.iter().filter(|n| self.nodes.member(**n).zone == zone).count();
@@ -170,18 +195,22 @@ impl Choice<'_> {
             let cost = |node: &NodeId| {
                 let member = self.nodes.member(*node);
                 let zone_cost = match in_zone(&voters, member.zone) {
-                    _ if voters.is_empty() && self.home.is_some() => usize::from(member.zone != self.home),
+                    _ if voters.is_empty() && self.home_zone.is_some() => {
+                        usize::from(member.zone != self.home_zone)
+                    }
                     _ if voters.is_empty() => usize::from(in_zone(candidates, member.zone) < COPIES),
-                    together if self.spreads => together,
+                    together if self.spread_zones => together,
                     together => voters.len() - together,
                 };
                 let is_invited = self.invited.contains(node);
-                let lacks_memory = !is_invited && member.free_memory.is_some_and(|free| free < self.bytes);
+                let lacks_memory =
+                    !is_invited && member.free_memory.is_some_and(|free| free < self.required_bytes);
                 // Different labels suggest different racks, sites or clouds.
                 let others = voters.iter().filter_map(|voter| self.nodes.member(*voter).labels);
-                let differs =
-                    others.map(|other| member.labels.map_or(0, |own| differences(own, other))).min();
-                let is_last_choice = ((self.is_avoided)(*node), member.is_released, lacks_memory);
+                let differs = others
+                    .map(|other| member.labels.map_or(0, |own| count_differing_labels(own, other)))
+                    .min();
+                let is_last_choice = ((self.is_avoided)(*node), member.is_legacy, lacks_memory);
                 (is_last_choice, zone_cost, !is_invited, Reverse(differs))
             };
             let Some(best) = (0..ranked.len()).min_by_key(|i| cost(&ranked[*i])) else { break };
@@ -191,7 +220,7 @@ impl Choice<'_> {
     }
 }
 
-/// The number of labels that two nodes both have, with different values.
-fn differences(one: &Labels, other: &Labels) -> usize {
+/// Returns the number of label keys that both nodes have, but with different values.
+fn count_differing_labels(one: &Labels, other: &Labels) -> usize {
     one.iter().filter(|(key, value)| other.get(key).is_some_and(|theirs| theirs != *value)).count()
 }

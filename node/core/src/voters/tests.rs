@@ -1,15 +1,15 @@
-//! The choice of voters and their election, without the rest of a node.
+//! Unit tests for voter selection and election.
 
 use super::election::Campaign;
 use super::history::History;
 use super::planning::{first_voters, next_voters};
-use super::view::{Group, Member, Nodes, Reach, Seen};
+use super::view::{Group, Member, Nodes, PublishedRecords, Reachability};
 use crate::context::Context;
 use crate::durability::roster::{Election, Roster};
 use crate::durability::{Obstacle, VoterOrder};
 use crate::exclusive::Exclusive;
-use crate::leases::Tenure;
-use crate::testing::Papers;
+use crate::leases::VoterStatus;
+use crate::testing::TestMesh;
 use orbweave_model::{Labels, NodeId, Wall, WorkloadName};
 use orbweave_trust::Strict;
 use rand::{RngExt, SeedableRng};
@@ -18,7 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Nodes by their number, from 0.
+/// A set of test nodes, indexed from 0.
 struct Fleet {
     name: WorkloadName,
     contexts: Vec<Context>,
@@ -26,12 +26,12 @@ struct Fleet {
     labels: Vec<Labels>,
     dead: BTreeSet<usize>,
     drained: BTreeSet<usize>,
-    released: BTreeSet<usize>,
+    legacy: BTreeSet<usize>,
 }
 
 impl Fleet {
     fn new(zones: &[&'static str]) -> Self {
-        let papers = Papers::new();
+        let papers = TestMesh::new();
         let context = |number: usize| {
             let mut ctx = papers.context(number as u8 + 1);
             ctx.check = Arc::new(Strict);
@@ -44,7 +44,7 @@ impl Fleet {
             labels: vec![Labels::default(); zones.len()],
             dead: BTreeSet::new(),
             drained: BTreeSet::new(),
-            released: BTreeSet::new(),
+            legacy: BTreeSet::new(),
         }
     }
 
@@ -64,20 +64,20 @@ impl Fleet {
         Group {
             name: &self.name,
             voters,
-            since: Some(Wall(1)),
+            stores_created_at: Some(Wall(1)),
             is_dropped: false,
             across_zones: false,
-            is_known_to_released: true,
+            is_known_to_legacy_nodes: true,
             rosters: BTreeMap::new(),
             votes: BTreeMap::new(),
             order: None,
             me: voters.lenders()[0],
-            tenure: Tenure { is_current: true, remembers: true, ..Tenure::default() },
+            tenure: VoterStatus { is_current: true, has_intact_state: true, ..VoterStatus::default() },
             nodes: self,
         }
     }
 
-    /// The numbers of the next voters, in order.
+    /// Returns the sorted indexes of the next voters.
     fn plan(&self, group: &Group<'_>, is_overdue: bool) -> Result<Option<Vec<usize>>, Obstacle> {
         let numbers =
             |next: Vec<NodeId>| next.into_iter().map(|node| self.number(node)).collect::<BTreeSet<_>>();
@@ -101,11 +101,15 @@ impl Nodes for Fleet {
     fn member(&self, node: NodeId) -> Member<'_> {
         let number = self.number(node);
         Member {
-            reach: if self.dead.contains(&number) { Reach::Unreachable } else { Reach::Alive },
+            reachability: if self.dead.contains(&number) {
+                Reachability::Unreachable
+            } else {
+                Reachability::Alive
+            },
             zone: Some(self.zones[number]),
             labels: Some(&self.labels[number]),
             free_memory: None,
-            is_released: self.released.contains(&number),
+            is_legacy: self.legacy.contains(&number),
             is_drained: self.drained.contains(&number),
             keeps_data: false,
         }
@@ -113,7 +117,7 @@ impl Nodes for Fleet {
 
     fn candidates(&self) -> Vec<NodeId> {
         let is_open =
-            |n: &usize| ![&self.dead, &self.drained, &self.released].iter().any(|set| set.contains(n));
+            |n: &usize| ![&self.dead, &self.drained, &self.legacy].iter().any(|set| set.contains(n));
         self.ids(&(0..self.zones.len()).filter(is_open).collect::<Vec<_>>())
     }
 
@@ -136,7 +140,7 @@ fn one_voter_grows_to_three_but_not_to_two() {
 }
 
 #[test]
-fn a_drained_voter_is_replaced_at_once_and_a_dead_one_after_the_delay() {
+fn a_drained_voter_is_replaced_immediately_and_a_dead_one_after_the_delay() {
     let mut fleet = Fleet::new(&["a"; 4]);
     assert_eq!(fleet.next(&[0, 1, 2], true), Ok(None));
     fleet.dead.insert(1);
@@ -144,7 +148,7 @@ fn a_drained_voter_is_replaced_at_once_and_a_dead_one_after_the_delay() {
     fleet.drained.insert(2);
     assert_eq!(fleet.next(&[0, 1, 2], false), Ok(Some(vec![0, 1, 3])));
     assert_eq!(fleet.next(&[0, 1, 2], true), Ok(Some(vec![0, 2, 3])), "the missing copy comes first");
-    fleet.released.insert(2);
+    fleet.legacy.insert(2);
     assert_eq!(fleet.next(&[0, 1, 2], true), Err(Obstacle::VotersTooOld));
     fleet.dead.insert(2);
     assert_eq!(fleet.next(&[0, 1, 2], true), Err(Obstacle::NoQuorum));
@@ -157,7 +161,7 @@ fn voters_stay_in_a_zone_that_has_three_nodes_unless_asked_to_spread() {
     assert_eq!(fleet.first_zones("b", false), ["a", "a", "a"]);
     assert_eq!(fleet.first_zones("a", true), ["a", "b", "c"]);
     assert_eq!(fleet.next(&[0, 1, 2], false), Ok(None));
-    assert_eq!(fleet.next(&[0, 1, 3], false), Ok(Some(vec![0, 3, 4])), "it spans zones already");
+    assert_eq!(fleet.next(&[0, 1, 3], false), Ok(Some(vec![0, 3, 4])), "the voters already span zones");
     let small = Fleet::new(&["a", "a", "b", "c"]);
     assert_eq!(small.first_zones("a", false), ["a", "b", "c"]);
     assert_eq!(small.next(&[0, 1, 2], false), Ok(Some(vec![0, 2, 3])));
@@ -167,7 +171,7 @@ fn voters_stay_in_a_zone_that_has_three_nodes_unless_asked_to_spread() {
 fn the_voters_of_exclusive_work_stay_in_their_zone() {
     let fleet = Fleet::new(&["a", "b", "c"]);
     let voters = fleet.voters(&[0]);
-    let group = Group { since: None, ..fleet.group(&voters) };
+    let group = Group { stores_created_at: None, ..fleet.group(&voters) };
     assert_eq!(fleet.plan(&group, true), Err(Obstacle::NoSpareNode));
 }
 
@@ -199,22 +203,22 @@ fn an_order_for_one_voter_is_not_undone_by_growth() {
     assert_eq!(fleet.plan(&Group { order, ..fleet.group(&one) }, false), Ok(None));
 }
 
-/// Three voters, each with its own target and its own, outdated view of the others' rosters. Returns every state
-/// that a voter published.
-fn campaign(fleet: &Fleet, seed: u64, targets: [Option<[usize; 3]>; 3]) -> Vec<(NodeId, Election)> {
-    let (papers, voters) = (Papers::new(), fleet.voters(&[0, 1, 2]));
-    let mut dice = ChaCha8Rng::seed_from_u64(seed);
+/// Simulates an election among three voters, each with its own target and its own outdated view of the other
+/// rosters. Returns every state that a voter published.
+fn run_election(fleet: &Fleet, seed: u64, targets: [Option<[usize; 3]>; 3]) -> Vec<(NodeId, Election)> {
+    let (papers, voters) = (TestMesh::new(), fleet.voters(&[0, 1, 2]));
+    let mut rng = ChaCha8Rng::seed_from_u64(seed);
     let mut contexts = [1, 2, 3].map(|number| papers.context(number));
     let mut campaigns = [(); 3].map(|()| Campaign::default());
     let mut views = [(); 3].map(|()| BTreeMap::new());
     let mut states: [Option<Election>; 3] = Default::default();
     let mut published = Vec::new();
     for _ in 0..120 {
-        let (i, other) = (dice.random_range(0..3), dice.random_range(0..3));
+        let (i, other) = (rng.random_range(0..3), rng.random_range(0..3));
         let roster = Roster { election: states[other].clone(), ..Roster::default() };
         views[i].insert(voters.voters[other], Arc::new(roster));
         let ctx = &mut contexts[i];
-        ctx.now.mono = ctx.now.mono + Duration::from_millis(dice.random_range(0..600));
+        ctx.now.mono = ctx.now.mono + Duration::from_millis(rng.random_range(0..600));
         let group = Group { rosters: views[i].clone(), ..fleet.group(&voters) };
         let target = targets[i].map(|target| fleet.ids(&target));
         let next = campaigns[i].step(ctx, &group, states[i].clone(), target.as_deref());
@@ -224,9 +228,9 @@ fn campaign(fleet: &Fleet, seed: u64, targets: [Option<[usize; 3]>; 3]) -> Vec<(
     published
 }
 
-/// The voters that a node finds after each published state.
+/// Returns the distinct voter sets that a node resolves as each state is published.
 fn outcomes(fleet: &Fleet, published: Vec<(NodeId, Election)>) -> BTreeSet<Vec<NodeId>> {
-    let mut seen = Seen::default();
+    let mut seen = PublishedRecords::default();
     let outcome = |(node, election)| {
         seen.rosters.insert(node, Arc::new(Roster { election: Some(election), ..Roster::default() }));
         let found =
@@ -241,7 +245,8 @@ fn competing_proposers_never_decide_on_different_successors() {
     let fleet = Fleet::new(&["a"; 6]);
     let mut decided = 0;
     for seed in 0..40 {
-        let outcomes = outcomes(&fleet, campaign(&fleet, seed, [[0, 1, 3], [0, 1, 4], [0, 2, 5]].map(Some)));
+        let outcomes =
+            outcomes(&fleet, run_election(&fleet, seed, [[0, 1, 3], [0, 1, 4], [0, 2, 5]].map(Some)));
         assert!(outcomes.len() <= 1, "seed {seed}: {outcomes:?}");
         decided += outcomes.len();
     }
@@ -251,8 +256,8 @@ fn competing_proposers_never_decide_on_different_successors() {
 #[test]
 fn one_voter_cannot_replace_two_others() {
     let fleet = Fleet::new(&["a"; 6]);
-    assert_eq!(outcomes(&fleet, campaign(&fleet, 1, [Some([0, 1, 3]), None, None])).len(), 1);
-    assert_eq!(outcomes(&fleet, campaign(&fleet, 1, [Some([0, 3, 4]), None, None])).len(), 0);
+    assert_eq!(outcomes(&fleet, run_election(&fleet, 1, [Some([0, 1, 3]), None, None])).len(), 1);
+    assert_eq!(outcomes(&fleet, run_election(&fleet, 1, [Some([0, 3, 4]), None, None])).len(), 0);
 }
 
 #[test]
@@ -260,18 +265,22 @@ fn a_history_proves_the_voters_without_its_signers_and_cannot_be_altered() {
     let fleet = Fleet::new(&["a"; 5]);
     let (ctx, first) = (&fleet.contexts[0], fleet.voters(&[0, 1, 2]));
     let roster = |election| Arc::new(Roster { election: Some(election), ..Roster::default() });
-    let published = campaign(&fleet, 1, [Some([0, 1, 3]), None, None]).into_iter();
-    let seen = Seen { rosters: published.map(|(node, e)| (node, roster(e))).collect(), votes: Vec::new() };
+    let published = run_election(&fleet, 1, [Some([0, 1, 3]), None, None]).into_iter();
+    let seen = PublishedRecords {
+        rosters: published.map(|(node, e)| (node, roster(e))).collect(),
+        votes: Vec::new(),
+    };
     let mut history = History::default();
     history.resolve(ctx, &fleet.name, &seen, first.clone());
     let decision = history.merged_with(&[]).remove(0);
     let found = |name: &str, decision| {
         let roster = Arc::new(Roster { history: vec![decision], ..Roster::default() });
-        let seen = Seen { rosters: BTreeMap::from([(fleet.contexts[4].me, roster)]), votes: Vec::new() };
+        let seen =
+            PublishedRecords { rosters: BTreeMap::from([(fleet.contexts[4].me, roster)]), votes: Vec::new() };
         History::default().resolve(ctx, &name.parse().unwrap(), &seen, first.clone()).lenders().to_vec()
     };
     assert_eq!(found("shop", decision.clone()), fleet.ids(&[0, 1, 3]));
-    assert_eq!(found("cart", decision.clone()), first.voters, "it is about another workload");
+    assert_eq!(found("cart", decision.clone()), first.voters, "the decision is for another workload");
     let mut other = decision.clone();
     other.voters = fleet.ids(&[0, 1, 4]);
     assert_eq!(found("shop", other), first.voters);

@@ -1,10 +1,10 @@
-//! The inputs to the choice of voters.
+//! The inputs to voter selection.
 
 use crate::common::Quorum;
 use crate::durability::VoterOrder;
 use crate::durability::roster::{CopyProgress, Decision, Roster, Usage};
 use crate::exclusive::{Change, Exclusive};
-use crate::leases::Tenure;
+use crate::leases::VoterStatus;
 use crate::node_info::{Life, NodeInfo};
 use crate::voting::Votes;
 use orbweave_model::{Labels, NodeId, Wall, WorkloadName};
@@ -13,35 +13,36 @@ use std::sync::Arc;
 
 /// The records that nodes have published about one workload.
 #[derive(Debug, Default)]
-pub(crate) struct Seen {
+pub(crate) struct PublishedRecords {
     pub rosters: BTreeMap<NodeId, Arc<Roster>>,
     pub votes: Vec<(NodeId, Votes)>,
 }
 
-/// The voters of one workload, and all that is known about them.
+/// The voters of one workload, and their known state.
 pub(crate) struct Group<'a> {
     pub name: &'a WorkloadName,
     pub voters: &'a Exclusive,
-    /// When its stores were created. None for exclusive work.
-    pub since: Option<Wall>,
-    /// Its data was deleted.
+    /// Creation time of the workload's stores. `None` for exclusive work.
+    pub stores_created_at: Option<Wall>,
+    /// Whether the workload's data has been deleted.
     pub is_dropped: bool,
     pub across_zones: bool,
-    /// Released nodes, which read no rosters, find the current voters from the specification and the seals.
-    pub is_known_to_released: bool,
+    /// Whether nodes on an older release, which do not read rosters, can derive the current voters from the
+    /// specification and the seals.
+    pub is_known_to_legacy_nodes: bool,
     pub rosters: BTreeMap<NodeId, Arc<Roster>>,
     pub votes: BTreeMap<NodeId, Votes>,
-    /// The newest order of an operator.
+    /// The most recent voter change requested by an operator.
     pub order: Option<VoterOrder>,
     pub me: NodeId,
-    pub tenure: Tenure,
+    pub tenure: VoterStatus,
     pub nodes: &'a dyn Nodes,
 }
 
-/// This node, and its copy of a group's data.
+/// The state of this node and of its copy of a group's data.
 pub(crate) struct Local<'a> {
     pub info: &'a NodeInfo,
-    pub life: Option<Life>,
+    pub incarnation: Option<Life>,
     pub copy: Option<CopyProgress>,
     pub usage: Vec<Usage>,
     pub lost_objects: u64,
@@ -49,29 +50,29 @@ pub(crate) struct Local<'a> {
 
 pub(crate) trait Nodes {
     fn member(&self, node: NodeId) -> Member<'_>;
-    /// The nodes that can become voters: members of this zone, and gateways of the others.
+    /// Returns the nodes that can become voters: members of this zone, and gateways of other zones.
     fn candidates(&self) -> Vec<NodeId>;
-    /// Whether any zone has enough nodes for all copies.
+    /// Returns whether any zone has enough nodes for all copies.
     fn has_large_zone(&self) -> bool;
     fn name(&self, node: NodeId) -> String;
 }
 
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Member<'a> {
-    pub reach: Reach,
+    pub reachability: Reachability,
     pub zone: Option<&'a str>,
-    /// Known only within the zone.
+    /// The node's labels. Known only for nodes in this zone.
     pub labels: Option<&'a Labels>,
     pub free_memory: Option<u64>,
-    /// Its release has no rosters.
-    pub is_released: bool,
+    /// Whether the node runs an older release that does not support rosters.
+    pub is_legacy: bool,
     pub is_drained: bool,
-    /// It is drained, with its data kept in place.
+    /// Whether the node is drained with its data kept in place.
     pub keeps_data: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Reach {
+pub(crate) enum Reachability {
     Alive,
     Unreachable,
     Revoked,
@@ -79,92 +80,93 @@ pub(crate) enum Reach {
 
 impl Group<'_> {
     pub(super) fn is_alive(&self, node: NodeId) -> bool {
-        self.nodes.member(node).reach == Reach::Alive
+        self.nodes.member(node).reachability == Reachability::Alive
     }
 
-    /// The voter set that a node joined last.
+    /// Returns the voter set that `node` joined last.
     pub(super) fn term_of(&self, node: NodeId) -> Change {
-        // The votes on exclusive work do not leave their zone.
+        // Votes on exclusive work are not replicated to other zones, so fall back to the roster.
         let published = || self.rosters.get(&node).map(|roster| roster.term);
         let voted = self.votes.get(&node).map(|votes| votes.change.unwrap_or_default());
         voted.or_else(published).unwrap_or_default()
     }
 
-    /// Whether a node has joined the current set, and has its data.
+    /// Returns whether `node` has joined the current voter set and has its data.
     pub(super) fn has_joined(&self, node: NodeId) -> bool {
         let has_data =
             self.rosters.get(&node).is_none_or(|roster| roster.has_data || roster.term < self.term_of(node));
-        let sees_its_set = self.is_known_to_released || !self.nodes.member(node).is_released;
+        let sees_its_set = self.is_known_to_legacy_nodes || !self.nodes.member(node).is_legacy;
         self.term_of(node) == self.voters.change() && has_data && sees_its_set
     }
 
-    /// Whether a majority has joined the current set.
-    pub(super) fn is_followed(&self) -> bool {
+    /// Returns whether a majority has joined the current voter set.
+    pub(super) fn has_quorum_joined(&self) -> bool {
         let joined = |node: &NodeId| self.term_of(*node) == self.voters.change();
-        Quorum(self.voters.lenders()).is_most(joined)
+        Quorum(self.voters.lenders()).has_majority(joined)
     }
 
-    /// Whether the last change is over: a majority has joined, and so has every live voter.
+    /// Returns whether the last change is complete: a majority and all live voters have joined.
     pub(super) fn is_settled(&self) -> bool {
         let is_done = |node: &NodeId| self.term_of(*node) == self.voters.change() || !self.is_alive(*node);
-        self.is_followed() && self.voters.lenders().iter().all(is_done)
+        self.has_quorum_joined() && self.voters.lenders().iter().all(is_done)
     }
 
-    /// The previous voters, until the change is over.
-    pub(super) fn previous(&self) -> &[NodeId] {
+    /// Returns the previous voters, or an empty slice once the change is complete.
+    pub(super) fn previous_voters(&self) -> &[NodeId] {
         if self.voters.next.is_none() || self.is_settled() { &[] } else { &self.voters.voters }
     }
 
-    /// Whether a voter can take part in an election now.
+    /// Returns whether a voter can currently take part in an election.
     pub(super) fn can_elect(&self, node: NodeId) -> bool {
         let member = self.nodes.member(node);
-        member.reach == Reach::Alive && !member.is_released && self.has_joined(node)
+        member.reachability == Reachability::Alive && !member.is_legacy && self.has_joined(node)
     }
 
-    /// The voters that a live voter proposes as successors of the current ones.
+    /// Returns the successors that `voter` proposes for the current set, if it is alive.
     pub(super) fn invitation_of(&self, voter: NodeId) -> Option<&[NodeId]> {
         let invitation = self.rosters.get(&voter)?.invitation.as_ref()?;
         (invitation.after == self.voters.change() && self.is_alive(voter)).then_some(&invitation.voters)
     }
 
-    /// The nodes that any voter proposes.
+    /// Returns the nodes that any voter proposes.
     pub fn invited(&self) -> impl Iterator<Item = NodeId> {
         self.voters.lenders().iter().filter_map(|voter| self.invitation_of(*voter)).flatten().copied()
     }
 
-    /// Whether a node is invited, and is no voter yet.
+    /// Returns whether `node` is invited but not yet a voter.
     pub fn is_learner(&self, node: NodeId) -> bool {
         !self.voters.lenders().contains(&node) && self.invited().any(|invited| invited == node)
     }
 
-    /// How far a node has copied from the current voters.
+    /// Returns the progress of `node` in copying from the current voters.
     pub(super) fn progress_of(&self, node: NodeId) -> Option<CopyProgress> {
         self.rosters.get(&node)?.copy.filter(|copy| copy.base == self.voters.change())
     }
 
-    /// Whether the switch to these voters would be quick: the new ones have caught up, and so have the live ones
-    /// that stay, which need the writes that they missed. One that stays and is `stalled` is not waited for.
+    /// Returns whether a switch to `voters` would be quick: the new voters have caught up, and so have the
+    /// live remaining voters, which need the writes that they missed. Remaining voters in `stalled` are not
+    /// waited for.
     pub(super) fn are_ready(&self, voters: &[NodeId], stalled: &BTreeSet<NodeId>) -> bool {
         let stays = |node: &NodeId| self.voters.lenders().contains(node);
         let is_ready = |node: &NodeId| {
-            // A released node starts its copy after the seal.
-            let copies_ahead = !self.nodes.member(*node).is_released
-                && (!stays(node) || (self.since.is_some() && self.can_elect(*node)));
+            // A node on an older release starts copying only after the seal.
+            let copies_ahead = !self.nodes.member(*node).is_legacy
+                && (!stays(node) || (self.stores_created_at.is_some() && self.can_elect(*node)));
             !copies_ahead || self.progress_of(*node).is_some_and(|copy| copy.is_ready)
         };
         voters.iter().all(|node| is_ready(node) || (stays(node) && stalled.contains(node)))
-            && Quorum(voters).is_most(|node| self.is_alive(*node) && is_ready(node))
+            && Quorum(voters).has_majority(|node| self.is_alive(*node) && is_ready(node))
     }
 
-    /// Whether a node that is no voter may delete its data.
+    /// Returns whether this node, which is not a voter, may delete its data.
     pub(super) fn may_delete_data(&self, me: NodeId) -> bool {
-        // With an outdated specification, this node may be a voter without seeing it.
+        // If its specification is outdated, this node may be a voter without knowing it.
         let is_ahead = self.tenure.term.number() > self.voters.change().number();
-        !is_ahead && self.is_followed() && !self.previous().contains(&me)
+        !is_ahead && self.has_quorum_joined() && !self.previous_voters().contains(&me)
     }
 
-    /// Whether a current voter's roster has the newest of these decisions.
-    pub(super) fn others_have(&self, history: &[Decision]) -> bool {
+    /// Returns whether a current voter's roster contains the newest decision in `history`.
+    pub(super) fn any_voter_has_history(&self, history: &[Decision]) -> bool {
         let has = |voter: &NodeId| {
             let theirs = self.rosters.get(voter).map_or(&[][..], |roster| &roster.history);
             history.last().is_some_and(|last| theirs.iter().any(|decision| decision.after == last.after))

@@ -1,9 +1,11 @@
-//! Batches that a gateway hands on, since it has no room for them itself: one of its own zone to
-//! another zone, where nobody near has room; one of another zone to a node near.
+//! Forwarding of batches by a gateway that lacks the capacity to run them.
 //!
-//! Whoever hands a batch on is its worker to the one who asked. It brings here what the batch needs,
-//! so that the next one can fetch it, and later what the batch left behind, and signs a receipt of
-//! its own: stewards know nobody in other zones, and hear of none.
+//! A batch from the gateway's own zone goes to another zone if no local node has capacity. A batch from
+//! another zone goes to a local node.
+//!
+//! The gateway appears to the requester as the batch's worker. It fetches the batch's inputs so that the
+//! actual worker can fetch them from it, later fetches the output, and signs its own receipt. Coordinators
+//! therefore never deal with nodes in other zones.
 
 use crate::context::Context;
 use crate::io::{LotOutput, Output};
@@ -18,63 +20,67 @@ use rand::RngExt;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// Batches that one node hands on at a time.
+/// Maximum number of batches that one node forwards concurrently.
 const FORWARDED_MAX: usize = 256;
-/// A worker that does not answer is asked again after this.
+/// Time after which a request to a worker is repeated.
 const RETRY_AFTER: Duration = Duration::from_secs(2);
-/// It is taken for lost after this.
+/// Time without a response after which a worker is considered lost.
 const WORKER_TIMEOUT: Duration = Duration::from_secs(20);
-/// A node that had no room is not asked for so long.
+/// Time for which no batch is forwarded to a node that rejected one.
 const BUSY_PAUSE: Duration = Duration::from_secs(2);
 
 type Key = (WorkloadName, u32);
 
-/// A batch that another node runs for this one.
+/// The state of a batch that this node has forwarded to another.
 #[derive(Debug)]
 pub(crate) struct Forwarded {
     pub to: NodeId,
-    /// What must be here before it is handed on, or given back.
-    missing: BTreeSet<Hash>,
-    /// What it left behind.
+    /// Blobs that must be fetched before the batch is forwarded or its result is returned.
+    missing_blobs: BTreeSet<Hash>,
+    /// The output that the worker reported.
     output: Option<LotOutput>,
-    asked: Mono,
+    requested_at: Mono,
     last_seen: Mono,
 }
 
-/// Nodes that had no room, and until when each is not asked.
-pub(crate) type Resting = BTreeMap<NodeId, Mono>;
+/// Nodes that rejected a batch, each with the time until which it is skipped.
+pub(crate) type BusyNodes = BTreeMap<NodeId, Mono>;
 
 impl Worker {
-    /// Hands a batch on that finds no room here, where somebody may have some.
+    /// Forwards a batch that cannot run locally to a node that may have capacity.
     pub fn forward(&mut self, ctx: &mut Context, view: &View<'_>, key: &Key) {
         let now = ctx.now.mono;
-        let (Some(batch), Some(known)) = (self.batches.get(key), self.known.get(&key.0)) else {
+        let (Some(batch), Some(known)) = (self.batches.get(key), self.known_jobs.get(&key.0)) else {
             return;
         };
         let forwarded = self.batches.values().filter(|batch| batch.forwarded.is_some()).count();
         if !view.is_gateway || forwarded >= FORWARDED_MAX {
             return;
         }
-        let (asked_by, spec) = (batch.asked_by, known.spec.clone());
-        let is_near = asked_by == ctx.me || view.nodes.contains_key(&asked_by);
-        let fit = if !is_near {
-            view.rooms_near(ctx, &spec, false)
-        } else if spec.stewards.contains(&asked_by) && view.rooms_near(ctx, &spec, true).is_empty() {
-            view.others.remote_gateways(&spec.requires, &spec.need)
+        let (asked_by, spec) = (batch.requester, known.spec.clone());
+        let is_from_own_zone = asked_by == ctx.me || view.nodes.contains_key(&asked_by);
+        let candidates = if !is_from_own_zone {
+            view.local_nodes_with_capacity(ctx, &spec, false)
+        } else if spec.stewards.contains(&asked_by)
+            && view.local_nodes_with_capacity(ctx, &spec, true).is_empty()
+        {
+            view.mesh.remote_gateways(&spec.requires, &spec.need)
         } else {
-            // What was handed on goes no further; and who has room near is asked by the steward.
+            // A forwarded batch is not forwarded again, and the coordinator itself dispatches to local nodes
+            // that have capacity.
             return;
         };
-        let rests = |node: &NodeId| self.resting.get(node).is_some_and(|until| *until > now);
-        let fit: Vec<NodeId> = fit.into_iter().filter(|node| !rests(node)).collect();
-        if fit.is_empty() {
+        let is_busy = |node: &NodeId| self.busy_until.get(node).is_some_and(|until| *until > now);
+        let candidates: Vec<NodeId> = candidates.into_iter().filter(|node| !is_busy(node)).collect();
+        if candidates.is_empty() {
             return;
         }
-        let to = fit[ctx.rng.random_range(0..fit.len())];
-        let Some(needs) = self.needs_of(ctx, view, key) else { return };
+        let to = candidates[ctx.rng.random_range(0..candidates.len())];
+        let Some(needs) = self.required_blobs(ctx, view, key) else { return };
         let Some(batch) = self.batches.get_mut(key) else { return };
         let missing = needs.iter().map(|pack| pack.hash).collect();
-        batch.forwarded = Some(Forwarded { to, missing, output: None, asked: now, last_seen: now });
+        batch.forwarded =
+            Some(Forwarded { to, missing_blobs: missing, output: None, requested_at: now, last_seen: now });
         let mut providers = vec![asked_by];
         providers.extend(spec.stewards.iter().chain(spec.source.iter().flat_map(|source| &source.stewards)));
         for Pack { hash, size } in needs {
@@ -82,82 +88,84 @@ impl Worker {
         }
     }
 
-    /// The blobs without which a batch cannot run.
-    fn needs_of(&self, ctx: &Context, view: &View<'_>, (name, number): &Key) -> Option<Vec<Pack>> {
-        let (batch, known) = (self.batches.get(&(name.clone(), *number))?, self.known.get(name)?);
-        let release = view.release_for(ctx, known).ok()?;
+    /// Returns the blobs that a batch needs in order to run.
+    fn required_blobs(&self, ctx: &Context, view: &View<'_>, (name, number): &Key) -> Option<Vec<Pack>> {
+        let (batch, known) = (self.batches.get(&(name.clone(), *number))?, self.known_jobs.get(name)?);
+        let release = view.verify_job_release(ctx, known).ok()?;
         let component = Pack { hash: release.statement().blake3, size: release.statement().size };
         let input = known.spec.inputs.get(*number as usize).copied();
-        Some(input.into_iter().chain(batch.written.iter().copied()).chain([component]).collect())
+        Some(input.into_iter().chain(batch.upstream_outputs.iter().copied()).chain([component]).collect())
     }
 
-    /// A blob is here, or could not be had: batches that waited for it go on.
-    pub fn on_blob(&mut self, ctx: &mut Context, view: &View<'_>, hash: Hash, is_here: bool) {
+    /// Handles a completed or failed blob fetch, and resumes the batches that were waiting for it.
+    pub fn on_blob(&mut self, ctx: &mut Context, view: &View<'_>, hash: Hash, is_fetched: bool) {
         let now = ctx.now.mono;
         let waits =
-            |batch: &&super::Batch| batch.forwarded.as_ref().is_some_and(|e| e.missing.contains(&hash));
+            |batch: &&super::Batch| batch.forwarded.as_ref().is_some_and(|e| e.missing_blobs.contains(&hash));
         let waiting = self.batches.iter().filter(|(_, batch)| waits(batch));
         for key in waiting.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
             let Some(batch) = self.batches.get_mut(&key) else { continue };
             let Some(forwarded) = &mut batch.forwarded else { continue };
-            if !is_here {
+            if !is_fetched {
                 batch.forwarded = None;
                 continue;
             }
-            forwarded.missing.remove(&hash);
-            if !forwarded.missing.is_empty() {
+            forwarded.missing_blobs.remove(&hash);
+            if !forwarded.missing_blobs.is_empty() {
                 continue;
             }
             forwarded.last_seen = now;
             match forwarded.output {
-                Some(output) => self.return_forwarded(ctx, &key, output),
+                Some(output) => self.complete_forwarded(ctx, &key, output),
                 None => self.send_forwarded(ctx, view, &key),
             }
         }
     }
 
-    /// Asks the next one to run a batch, or whether it still does.
+    /// Sends the run request for a forwarded batch to its worker. Repeating the request polls the batch's
+    /// status.
     fn send_forwarded(&mut self, ctx: &mut Context, view: &View<'_>, key: &Key) {
         let now = ctx.now.mono;
-        let Some(needs) = self.needs_of(ctx, view, key) else { return };
-        // Its worker fetches them here.
+        let Some(needs) = self.required_blobs(ctx, view, key) else { return };
+        // The worker fetches these blobs from this node.
         needs.iter().for_each(|pack| ctx.share(pack.hash, true));
-        let Some(known) = self.known.get(&key.0) else { return };
+        let Some(known) = self.known_jobs.get(&key.0) else { return };
         let ticket = Some(known.ticket.clone());
         let Some(batch) = self.batches.get_mut(key) else { return };
-        let written = (!batch.written.is_empty()).then(|| batch.written.clone());
+        let written = (!batch.upstream_outputs.is_empty()).then(|| batch.upstream_outputs.clone());
         let Some(forwarded) = &mut batch.forwarded else { return };
-        forwarded.asked = now;
+        forwarded.requested_at = now;
         let to = forwarded.to;
         ctx.send(to, JobMessage::Run(key.0.clone(), key.1, ticket, written));
     }
 
-    /// What another node says of a batch. Whether this one had forwarded it, and need not look after it
-    /// as a steward.
-    pub fn on_answer(
+    /// Handles another node's response about a batch. Returns `true` if this node had forwarded the batch, so
+    /// that it need not process the response as a coordinator.
+    pub fn on_response(
         &mut self,
         ctx: &mut Context,
         view: &View<'_>,
         from: NodeId,
         key: &Key,
         ran: &Ran,
-        is_steward: bool,
+        is_coordinator: bool,
     ) -> bool {
-        if self.on_forwarded_answer(ctx, view, from, key, ran).is_some() {
+        if self.on_forwarded_response(ctx, view, from, key, ran).is_some() {
             return true;
         }
-        let known = self.known.get(&key.0);
-        let is_over = matches!(ran, Ran::Receipt(_))
-            && !is_steward
+        let known = self.known_jobs.get(&key.0);
+        let is_concluded = matches!(ran, Ran::Receipt(_))
+            && !is_coordinator
             && known.is_some_and(|known| !known.spec.stewards.contains(&ctx.me));
-        if is_over {
+        if is_concluded {
             ctx.send(from, JobMessage::Over(key.0.clone(), key.1));
         }
-        is_over
+        is_concluded
     }
 
-    /// What another node says of a batch that this one forwarded to it; none where that is not so.
-    pub fn on_forwarded_answer(
+    /// Handles a worker's response about a forwarded batch. Returns `None` if this node did not forward the
+    /// batch to `from`.
+    pub fn on_forwarded_response(
         &mut self,
         ctx: &mut Context,
         view: &View<'_>,
@@ -173,8 +181,8 @@ impl Worker {
             Ran::Working => {}
             Ran::Unknown => self.send_forwarded(ctx, view, key),
             Ran::Busy | Ran::Unable(_) => {
-                self.resting.retain(|_, until| *until > now);
-                self.resting.insert(from, now + BUSY_PAUSE);
+                self.busy_until.retain(|_, until| *until > now);
+                self.busy_until.insert(from, now + BUSY_PAUSE);
                 self.batches.get_mut(key)?.forwarded = None;
             }
             Ran::Receipt(bytes) => self.on_forwarded_receipt(ctx, from, key, bytes)?,
@@ -189,21 +197,21 @@ impl Worker {
         key: &Key,
         bytes: &ByteVec,
     ) -> Option<()> {
-        let known = self.known.get(&key.0)?;
+        let known = self.known_jobs.get(&key.0)?;
         let (worker, receipt) = Receipt::open(bytes, ctx.mesh, &key.0, &*ctx.check).ok()?;
-        let is_for = known.spec.is_output_of(&receipt, known.identity, key.1);
+        let is_for = known.spec.is_valid_receipt(&receipt, known.identity, key.1);
         let forwarded = self.batches.get_mut(key)?.forwarded.as_mut()?;
         if worker == from && is_for && forwarded.output.is_none() {
             forwarded.output = Some(LotOutput { output: receipt.output, failed: receipt.failed });
-            forwarded.missing.insert(receipt.output.hash);
+            forwarded.missing_blobs.insert(receipt.output.hash);
             let Pack { hash, size } = receipt.output;
             ctx.emit(Output::Fetch { hash, size, providers: vec![from] });
         }
         Some(())
     }
 
-    /// What a batch left behind elsewhere is here: to whoever asked, this node ran it.
-    fn return_forwarded(&mut self, ctx: &mut Context, key: &Key, output: LotOutput) {
+    /// Completes a forwarded batch whose output has been fetched, as if this node had run it.
+    fn complete_forwarded(&mut self, ctx: &mut Context, key: &Key, output: LotOutput) {
         let forwarded = self.batches.get_mut(key).and_then(|batch| batch.forwarded.take());
         if let Some(forwarded) = forwarded {
             ctx.send(forwarded.to, JobMessage::Over(key.0.clone(), key.1));
@@ -211,24 +219,25 @@ impl Worker {
         self.end_batch(ctx, key.0.clone(), key.1, Ok(output));
     }
 
-    /// Asks after batches that were handed on, and takes those back whose worker is silent.
+    /// Polls the workers of forwarded batches, and requeues the batches whose worker has timed out.
     pub fn tick_forwarded(&mut self, ctx: &mut Context, view: &View<'_>) {
         let now = ctx.now.mono;
-        let (mut again, mut lost) = (Vec::new(), Vec::new());
+        let (mut retries, mut lost) = (Vec::new(), Vec::new());
         for (key, batch) in &mut self.batches {
-            // What it lacks comes, or not: that is told.
-            let Some(forwarded) = batch.forwarded.as_ref().filter(|forwarded| forwarded.missing.is_empty())
+            // Skip batches that are waiting for blobs: `on_blob` handles the result of each fetch.
+            let Some(forwarded) =
+                batch.forwarded.as_ref().filter(|forwarded| forwarded.missing_blobs.is_empty())
             else {
                 continue;
             };
             if now >= forwarded.last_seen + WORKER_TIMEOUT {
                 lost.push((forwarded.to, JobMessage::Over(key.0.clone(), key.1)));
                 batch.forwarded = None;
-            } else if now >= forwarded.asked + RETRY_AFTER {
-                again.push(key.clone());
+            } else if now >= forwarded.requested_at + RETRY_AFTER {
+                retries.push(key.clone());
             }
         }
-        again.iter().for_each(|key| self.send_forwarded(ctx, view, key));
+        retries.iter().for_each(|key| self.send_forwarded(ctx, view, key));
         for (worker, message) in lost {
             ctx.send(worker, message);
         }

@@ -1,5 +1,5 @@
-//! To which zone each slot is assigned, by the allotments of all leaders that count. Where two zones hold one
-//! slot, one keeps it by the rule that decides between two nodes.
+//! Computes the zone to which each slot is assigned, from the zone assignments of all recognized leaders. If
+//! two zones hold the same slot, the rule for conflicting claims between nodes decides which one keeps it.
 
 use super::Zones;
 use crate::allotment::Allotment;
@@ -15,126 +15,136 @@ use std::sync::Arc;
 /// The zone to which a slot is assigned.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Assignment {
-    /// None, or one that gives it back.
+    /// No zone holds the slot, or its zone is releasing it.
     Vacant,
-    /// This one.
+    /// The slot is assigned to this node's zone.
     Here,
-    /// Another one, which does not run it yet.
+    /// The slot is assigned to another zone, which is not running it yet.
     Elsewhere,
-    /// Another one, which runs it.
+    /// The slot is assigned to another zone, which is running it.
     RunsElsewhere,
 }
 
 impl Zones {
-    /// A leader published which slots its zone holds.
-    pub fn on_allotment(
+    /// Handles a zone assignment published by `leader`.
+    pub fn on_assignment_record(
         &mut self,
         ctx: &mut Context,
         name: &WorkloadName,
         leader: NodeId,
-        allotment: Arc<Allotment>,
+        record: Arc<Allotment>,
     ) {
-        let slots = allotment.claim.len();
-        let before = self.allotments.entry(name.clone()).or_default().insert(leader, allotment);
-        self.count_load(leader, before.as_deref(), slots);
-        self.reassign(ctx, name);
+        let slots = record.claim.len();
+        let previous = self.assignment_records.entry(name.clone()).or_default().insert(leader, record);
+        self.update_slot_count(leader, previous.as_deref(), slots);
+        self.invalidate_assignments(ctx, name);
     }
 
-    /// An allotment expired, or its author's key was revoked.
-    pub fn drop_allotment(&mut self, ctx: &mut Context, name: &WorkloadName, leader: NodeId) {
-        if let Some(leaders) = self.allotments.get_mut(name) {
-            let before = leaders.remove(&leader);
+    /// Removes a zone assignment that expired or whose author's key was revoked.
+    pub fn drop_assignment_record(&mut self, ctx: &mut Context, name: &WorkloadName, leader: NodeId) {
+        if let Some(leaders) = self.assignment_records.get_mut(name) {
+            let previous = leaders.remove(&leader);
             if leaders.is_empty() {
-                self.allotments.remove(name);
+                self.assignment_records.remove(name);
             }
-            self.count_load(leader, before.as_deref(), 0);
+            self.update_slot_count(leader, previous.as_deref(), 0);
         }
-        self.reassign(ctx, name);
+        self.invalidate_assignments(ctx, name);
     }
 
-    /// An allotment of so many slots takes the place of the one before.
-    fn count_load(&mut self, leader: NodeId, before: Option<&Allotment>, slots: u32) {
-        let load = self.loads.remove(&leader).unwrap_or(0);
-        let load = load.saturating_sub(before.map_or(0, |before| before.claim.len())).saturating_add(slots);
+    /// Updates a leader's slot count when an assignment of `slots` slots replaces `previous`.
+    fn update_slot_count(&mut self, leader: NodeId, previous: Option<&Allotment>, slots: u32) {
+        let load = self.slot_counts.remove(&leader).unwrap_or(0);
+        let load =
+            load.saturating_sub(previous.map_or(0, |previous| previous.claim.len())).saturating_add(slots);
         if load > 0 {
-            self.loads.insert(leader, load);
+            self.slot_counts.insert(leader, load);
         }
     }
 
-    /// The last allotment of a workload by this leader.
-    pub fn allotment(&self, name: &WorkloadName, leader: NodeId) -> Option<&Arc<Allotment>> {
-        self.allotments.get(name)?.get(&leader)
+    /// Returns the latest zone assignment that `leader` published for a workload.
+    pub fn assignment_record(&self, name: &WorkloadName, leader: NodeId) -> Option<&Arc<Allotment>> {
+        self.assignment_records.get(name)?.get(&leader)
     }
 
-    /// The zones that hold slots of a workload, or did when they were lost.
-    pub fn holding(&self, name: &WorkloadName) -> BTreeSet<&str> {
-        let is_led =
-            |zone: &str| self.summaries().any(|(node, summary)| summary.zone == zone && self.counts(node));
-        let all = self.allotments.get(name).into_iter().flatten().filter(|(leader, allotment)| {
-            !allotment.claim.ranges.is_empty() && (self.counts(**leader) || !is_led(&allotment.zone))
+    /// Returns the zones that hold slots of a workload, or held some when they were lost.
+    pub fn zones_holding(&self, name: &WorkloadName) -> BTreeSet<&str> {
+        let is_led = |zone: &str| {
+            self.summaries().any(|(node, summary)| summary.zone == zone && self.is_recognized(node))
+        };
+        let all = self.assignment_records.get(name).into_iter().flatten().filter(|(leader, record)| {
+            !record.claim.ranges.is_empty() && (self.is_recognized(**leader) || !is_led(&record.zone))
         });
-        all.map(|(_, allotment)| allotment.zone.as_str()).collect()
+        all.map(|(_, record)| record.zone.as_str()).collect()
     }
 
-    /// The allotments of a workload that count, by their leaders.
-    fn allotted<'a>(&'a self, name: &WorkloadName) -> impl Iterator<Item = (NodeId, &'a Arc<Allotment>)> {
-        let all = self.allotments.get(name).into_iter().flatten();
-        all.map(|(leader, allotment)| (*leader, allotment)).filter(|(leader, _)| self.counts(*leader))
-    }
-
-    /// The same of other zones, and of other parts of this one.
-    pub fn allotted_elsewhere<'a>(
+    /// Returns a workload's zone assignments from recognized leaders.
+    fn recognized_records<'a>(
         &'a self,
         name: &WorkloadName,
     ) -> impl Iterator<Item = (NodeId, &'a Arc<Allotment>)> {
-        let followed = self.followed;
-        self.allotted(name).filter(move |(leader, _)| Some(*leader) != followed)
+        let all = self.assignment_records.get(name).into_iter().flatten();
+        all.map(|(leader, record)| (*leader, record)).filter(|(leader, _)| self.is_recognized(*leader))
     }
 
-    /// The leader whose zone keeps a slot.
-    pub fn keeper(&self, catalogue: &Catalogue, name: &WorkloadName, slot: u32) -> Option<Holding> {
-        let rule = catalogue.workloads().get(name)?.rule();
-        let holding = |(holder, allotment): (NodeId, &Arc<Allotment>)| {
-            let range = allotment.claim.at(slot)?;
+    /// Returns a workload's zone assignments from the recognized leaders of other zones, and of other parts
+    /// of this zone if it is split.
+    pub fn remote_records<'a>(
+        &'a self,
+        name: &WorkloadName,
+    ) -> impl Iterator<Item = (NodeId, &'a Arc<Allotment>)> {
+        let followed = self.followed_leader;
+        self.recognized_records(name).filter(move |(leader, _)| Some(*leader) != followed)
+    }
+
+    /// Returns the winning claim on a slot among the zones. Its holder is the winning zone's leader.
+    pub fn winning_claim(&self, catalogue: &Catalogue, name: &WorkloadName, slot: u32) -> Option<Holding> {
+        let rule = catalogue.workloads().get(name)?.conflict_policy();
+        let holding = |(holder, record): (NodeId, &Arc<Allotment>)| {
+            let range = record.claim.at(slot)?;
             let (epoch, phase, score) = (range.epoch, range.phase, range.score);
-            Some(Holding { holder, epoch, phase, score, yields: allotment.yields.contains(slot) })
+            Some(Holding { holder, epoch, phase, score, yields: record.yields.contains(slot) })
         };
-        let holdings: Vec<Holding> = self.allotted(name).filter_map(holding).collect();
+        let holdings: Vec<Holding> = self.recognized_records(name).filter_map(holding).collect();
         rivals::keeper(rule, &holdings).copied()
     }
 
-    /// Slots of a workload may be assigned to another zone now.
-    pub fn reassign(&mut self, ctx: &mut Context, name: &WorkloadName) {
+    /// Marks a workload's assignments for recomputation, and its slots and routes as changed.
+    pub fn invalidate_assignments(&mut self, ctx: &mut Context, name: &WorkloadName) {
         self.changes.touched.insert(name.clone());
         ctx.emit(Output::RoutesChanged);
-        self.unassigned.insert(name.clone());
+        self.stale_assignments.insert(name.clone());
     }
 
-    /// The same of several workloads, where others evaluate them.
-    pub fn on_unassigned(&mut self, names: BTreeSet<WorkloadName>) {
-        self.unassigned.extend(names);
+    /// Marks the assignments of several workloads for recomputation. The caller must re-evaluate the
+    /// workloads.
+    pub fn mark_assignments_stale(&mut self, names: BTreeSet<WorkloadName>) {
+        self.stale_assignments.extend(names);
     }
 
-    /// Assigns the slots of a workload anew, if that may come to something else. Once for all allotments that
-    /// came meanwhile: of a large workload in many zones that is much.
-    pub fn assign(&mut self, now: Mono, catalogue: &Catalogue, name: &WorkloadName) {
-        if !self.unassigned.remove(name) {
+    /// Recomputes a workload's assignments if they are stale. One run covers all zone assignments received
+    /// since the last, because it is expensive for a large workload in many zones.
+    pub fn update_assignments(&mut self, now: Mono, catalogue: &Catalogue, name: &WorkloadName) {
+        if !self.stale_assignments.remove(name) {
             return;
         }
-        let desired = catalogue.workloads().get(name).filter(|_| self.divides(catalogue, name));
+        let desired =
+            catalogue.workloads().get(name).filter(|_| self.is_divided_among_zones(catalogue, name));
         let Some(desired) = desired else { return drop(self.assignments.remove(name)) };
-        let (rule, followed) = (desired.rule(), self.followed);
-        let holdings = self.allotted(name).flat_map(|(holder, allotment)| {
-            allotment.parts().map(move |(slots, range, yields)| {
+        let (rule, followed) = (desired.conflict_policy(), self.followed_leader);
+        let holdings = self.recognized_records(name).flat_map(|(holder, record)| {
+            record.split_ranges().map(move |(slots, range, yields)| {
                 let (epoch, phase, score) = (range.epoch, range.phase, range.score);
                 (slots, Some(Holding { holder, epoch, phase, score, yields }))
             })
         });
         // Slots of a lost zone are not vacant while their workload waits for it.
-        let all = self.allotments.get(name).filter(|_| !catalogue.contracts().is_empty());
-        let awaited =
-            all.into_iter().flatten().filter(|(leader, _)| self.awaits(now, catalogue, name, **leader));
-        let awaited = awaited.flat_map(|(_, allotment)| allotment.parts());
+        let all = self.assignment_records.get(name).filter(|_| !catalogue.contracts().is_empty());
+        let awaited = all
+            .into_iter()
+            .flatten()
+            .filter(|(leader, _)| self.waits_for_lost_zone(now, catalogue, name, **leader));
+        let awaited = awaited.flat_map(|(_, record)| record.split_ranges());
         let awaited = awaited.filter_map(|(slots, _, yields)| (!yields).then_some((slots, None)));
         let assign = |holdings: &[Option<Holding>]| {
             let keeper = rivals::keeper(rule, holdings.iter().flatten()).filter(|keeper| !keeper.yields);
@@ -150,45 +160,45 @@ impl Zones {
         self.assignments.insert(name.clone(), assignments);
     }
 
-    /// Whether the slots of a workload are divided among several zones. A workload
-    /// with a replica on each node has slots of its own in each of them.
-    fn divides(&self, catalogue: &Catalogue, name: &WorkloadName) -> bool {
-        self.many && !catalogue.workloads().get(name).is_some_and(Desired::is_on_each_node)
+    /// Returns whether a workload's slots are divided among several zones. A workload with a replica on each
+    /// node has separate slots in each zone instead.
+    fn is_divided_among_zones(&self, catalogue: &Catalogue, name: &WorkloadName) -> bool {
+        self.is_multi_zone && !catalogue.workloads().get(name).is_some_and(Desired::is_on_each_node)
     }
 
-    /// To which zones the slots of a workload are assigned, in parts: all of them to this one, if there is
-    /// no other, and to none until a leader of several takes them.
+    /// Returns a workload's slot ranges, each with the zone to which it is assigned. In a single-zone mesh,
+    /// all slots are assigned to this zone; otherwise they are vacant until a leader takes them.
     pub fn assignments(
         &self,
         catalogue: &Catalogue,
         name: &WorkloadName,
     ) -> impl Iterator<Item = (SlotRange, Assignment)> {
-        let divides = self.divides(catalogue, name);
-        let known = self.assignments.get(name).filter(|_| divides);
+        let is_divided = self.is_divided_among_zones(catalogue, name);
+        let known = self.assignments.get(name).filter(|_| is_divided);
         let slots = catalogue.workloads().get(name).map_or(0, Desired::slots);
-        let whole = if divides { Assignment::Vacant } else { Assignment::Here };
+        let whole = if is_divided { Assignment::Vacant } else { Assignment::Here };
         let whole = (known.is_none() && slots > 0).then_some((SlotRange { start: 0, end: slots }, whole));
         known.into_iter().flatten().copied().chain(whole)
     }
 
-    /// The slots of a workload that are assigned to this zone and are none of these.
-    pub fn others_here(
+    /// Returns the slots of a workload that are assigned to this zone, except those in `excluded`.
+    pub fn local_slots_except(
         &self,
         catalogue: &Catalogue,
         name: &WorkloadName,
-        these: impl Iterator<Item = SlotRange>,
+        excluded: impl Iterator<Item = SlotRange>,
     ) -> impl Iterator<Item = SlotRange> {
         let slots = catalogue.workloads().get(name).map_or(0, Desired::slots);
         let assignments = self.assignments(catalogue, name);
         let elsewhere = assignments.filter_map(|(slots, to)| (to != Assignment::Here).then_some(slots));
-        let taken = these.chain(elsewhere).map(|range| (range, ()));
+        let taken = excluded.chain(elsewhere).map(|range| (range, ()));
         let pieces = pieces(slots, taken, <[()]>::is_empty).into_iter();
         pieces.filter_map(|(range, is_free)| is_free.then_some(range))
     }
 
-    /// To which zone a slot is assigned: to this one, if there is no other.
+    /// Returns the zone to which a slot is assigned. In a single-zone mesh, that is always this zone.
     pub fn assignment(&self, catalogue: &Catalogue, name: &WorkloadName, slot: u32) -> Assignment {
-        if !self.divides(catalogue, name) {
+        if !self.is_divided_among_zones(catalogue, name) {
             return Assignment::Here;
         }
         let assignments = self.assignments.get(name).map_or(&[][..], Vec::as_slice);
@@ -196,27 +206,40 @@ impl Zones {
         assignments.get(at).map_or(Assignment::Vacant, |(_, assignment)| *assignment)
     }
 
-    /// Since when each lost zone is lost.
+    /// Returns the time at which each lost zone was lost.
     pub fn lost_since(&self) -> impl Iterator<Item = Mono> {
-        self.lost.values().copied()
+        self.lost_leaders.values().copied()
     }
 
-    /// Whether a workload waits for the zone that this leader led last, which is lost.
-    fn awaits(&self, now: Mono, catalogue: &Catalogue, name: &WorkloadName, leader: NodeId) -> bool {
-        let away = self.lost.get(&leader).map(|since| Absence::Lost(now.since(*since)));
-        catalogue.contracts().get(name).zip(away).is_some_and(|(contract, away)| contract.keeps(away))
+    /// Returns whether a workload is waiting for the return of the lost zone whose last leader was `leader`.
+    fn waits_for_lost_zone(
+        &self,
+        now: Mono,
+        catalogue: &Catalogue,
+        name: &WorkloadName,
+        leader: NodeId,
+    ) -> bool {
+        let absence = self.lost_leaders.get(&leader).map(|since| Absence::Lost(now.since(*since)));
+        catalogue
+            .contracts()
+            .get(name)
+            .zip(absence)
+            .is_some_and(|(contract, absence)| contract.keeps(absence))
     }
 
-    /// The lost zone for which a slot waits, and since when that is lost.
-    pub fn awaited(
+    /// Returns the lost zone that a slot is waiting for, and the time at which it was lost.
+    pub fn awaited_zone(
         &self,
         now: Mono,
         catalogue: &Catalogue,
         name: &WorkloadName,
         slot: u32,
     ) -> Option<(&str, Mono)> {
-        let mut lost = self.lost.iter().filter(|(leader, _)| self.awaits(now, catalogue, name, **leader));
-        let allotments = self.allotments.get(name)?;
+        let mut lost = self
+            .lost_leaders
+            .iter()
+            .filter(|(leader, _)| self.waits_for_lost_zone(now, catalogue, name, **leader));
+        let allotments = self.assignment_records.get(name)?;
         let (leader, since) =
             lost.find(|(leader, _)| allotments.get(leader).is_some_and(|a| a.keeps(slot)))?;
         Some((self.zone_of(*leader)?, *since))

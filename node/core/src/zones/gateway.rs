@@ -1,18 +1,17 @@
-//! This node as a gateway: one of the few that link to the gateways of other zones, and
-//! publish what this zone is.
+//! The gateway role. Gateways are the few nodes that link to other zones and publish their zone's summary.
 //!
-//! All gateways of all zones are members of a membership of their own, so that the loss of
-//! a zone is seen as quickly, and doubted as carefully, as the loss of a node.
+//! The gateways of all zones run a separate membership protocol, so that the loss of a zone is detected as
+//! quickly, and confirmed as carefully, as the loss of a node.
 
-use super::rooms::rooms;
-use super::slots::{Taken, Vacant};
+use super::capacity::capacity_by_labels;
+use super::slots::{HeldSlots, VacantSlots};
 use super::view::View;
 use super::zone::{GATEWAYS, ZoneState};
 use super::{Gateway, Zones};
 use crate::context::Context;
 use crate::io::Output;
 use crate::message::Message;
-use crate::protocol::support::with_support;
+use crate::protocol::support::with_roster_support;
 use crate::summary::{NAMED_MAX, Office, Summary};
 use minicbor::bytes::ByteVec;
 use orbweave_model::{Mono, NodeId, SlotRange, WorkloadName};
@@ -22,171 +21,186 @@ use rand::Rng;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// A zone of which no gateway was heard for so long is lost: time for its members to see
-/// that its gateways died, and for others of them to take their place.
+/// Time for which all gateways of a zone must be down before the zone is considered lost. It lets the zone's
+/// members detect the failure and replace the gateways.
 pub const ZONE_GRACE: Duration = Duration::from_secs(10);
-/// A new leader is known everywhere after this: the one before it no longer counts.
-const HANDOVER: Duration = Duration::from_secs(5);
-/// A gateway that refutes its death adds one to its generation, and one that takes office anew the
-/// milliseconds since: more than this is a new office.
-const NEW_OFFICE: u64 = 100;
-/// A gateway that was never heard is as good as down after this.
-const UNHEARD: Duration = Duration::from_secs(30);
-/// A leader has met the gateways of other zones within this.
-const MEETING: Duration = Duration::from_secs(30);
-/// Between taking office and leading, so that others know its summary before its allotments.
-const INTRODUCTION: Duration = Duration::from_secs(1);
-/// Between two summaries, at least: where the gateway itself changed; and where members or room did.
-const PUBLISH_AGAIN: [Duration; 2] = [Duration::from_millis(200), Duration::from_secs(30)];
-/// A summary is published anew after this, which is a third of its life.
-const REFRESH: Duration = Duration::from_secs(15 * 60);
+/// Time for a new leader to become known everywhere. After it, the previous leader's zone assignments are
+/// ignored.
+const HANDOVER_DELAY: Duration = Duration::from_secs(5);
+/// Generation increase above which a node is assumed to have become a gateway again. Refuting a death report
+/// adds one, whereas becoming a gateway again adds the elapsed milliseconds.
+const NEW_TERM_GENERATION_GAP: u64 = 100;
+/// Time after which a gateway that has never been seen is considered down.
+const FIRST_CONTACT_TIMEOUT: Duration = Duration::from_secs(30);
+/// Time within which a new leader is expected to have contacted the gateways of other zones.
+const GATEWAY_DISCOVERY_TIME: Duration = Duration::from_secs(30);
+/// Minimum time between becoming a gateway and leading, so that other nodes receive the summary before the
+/// zone assignments.
+const LEADERSHIP_DELAY: Duration = Duration::from_secs(1);
+/// Minimum interval between summaries: first if the gateway itself changed, second if only the member count
+/// or free capacity changed.
+const SUMMARY_MIN_INTERVALS: [Duration; 2] = [Duration::from_millis(200), Duration::from_secs(30)];
+/// Interval at which an unchanged summary is republished: a third of its TTL.
+const SUMMARY_REFRESH_INTERVAL: Duration = Duration::from_secs(15 * 60);
 
-/// The state of a gateway.
-pub(super) struct Gate {
-    since: Mono,
+/// This node's state while it is a gateway.
+pub(super) struct GatewayState {
+    started_at: Mono,
     generation: u64,
-    /// The gateways of all zones.
+    /// The membership protocol among the gateways of all zones.
     pub membership: Membership,
-    pub leads: bool,
-    /// Its last summary, and when that was published.
-    published: Option<(Summary, Mono)>,
-    /// Whether others may hold another summary by this node's key.
-    is_contradicted: bool,
-    /// Workloads of which they may hold another allotment by it.
-    pub contradicted: BTreeSet<WorkloadName>,
-    /// When it looked last at where there is room.
-    looked: Mono,
-    /// Since when gateways are down.
-    down: BTreeMap<NodeId, Mono>,
-    /// Gateways of zones that were lost when it took office: they are so until they are heard.
-    lost: BTreeSet<NodeId>,
-    /// Since when leaders of this zone are not alive in it.
-    missing: BTreeMap<NodeId, Mono>,
-    /// Leaders of other zones that count no more.
-    gone: BTreeSet<NodeId>,
-    /// Leaders of other parts of this zone.
-    pub apart: BTreeSet<NodeId>,
-    /// The slots that this zone holds, while this node leads.
-    pub taken: BTreeMap<WorkloadName, Vec<(SlotRange, Taken)>>,
+    pub is_leader: bool,
+    /// The last summary that this node published, and the time of publication.
+    last_summary: Option<(Summary, Mono)>,
+    /// Whether peers may hold a conflicting summary signed with this node's key.
+    has_conflicting_summary: bool,
+    /// Workloads for which peers may hold a conflicting zone assignment signed with this node's key.
+    pub conflicting_workloads: BTreeSet<WorkloadName>,
+    /// The time at which the zone's free capacity was last computed.
+    capacity_checked_at: Mono,
+    /// The gateways that are down, each with the time at which it went down.
+    down_since: BTreeMap<NodeId, Mono>,
+    /// Gateways of zones that were already lost when this node became a gateway. They count as lost until
+    /// they are seen.
+    initially_lost: BTreeSet<NodeId>,
+    /// Leaders of this zone that its own membership does not report as alive, each with the time at which
+    /// that began.
+    leaders_missing_since: BTreeMap<NodeId, Mono>,
+    /// Leaders of other zones whose zone assignments are to be ignored.
+    gone_leaders: BTreeSet<NodeId>,
+    /// Leaders of other parts of this zone, if it is split.
+    pub split_leaders: BTreeSet<NodeId>,
+    /// The slots that this zone holds. Maintained only while this node is the leader.
+    pub held_slots: BTreeMap<WorkloadName, Vec<(SlotRange, HeldSlots)>>,
     /// Slots that no zone holds.
-    pub vacant: BTreeMap<WorkloadName, Vec<(SlotRange, Vacant)>>,
-    /// Workloads that found no place in this zone a moment ago.
-    pub no_place: BTreeMap<WorkloadName, Mono>,
-    /// When the last allotment of a workload was published.
+    pub vacant_slots: BTreeMap<WorkloadName, Vec<(SlotRange, VacantSlots)>>,
+    /// Workloads that recently could not be placed in this zone, each with the time until which the zone
+    /// takes none of its slots.
+    pub backoff_until: BTreeMap<WorkloadName, Mono>,
+    /// The time at which each workload's last zone assignment was published.
     pub published_at: BTreeMap<WorkloadName, Mono>,
-    /// Workloads to be looked at, and when.
-    pub stale: BTreeSet<WorkloadName>,
-    pub next_look: Mono,
+    /// Workloads to review at `next_review`.
+    pub review_queue: BTreeSet<WorkloadName>,
+    pub next_review: Mono,
 }
 
-impl Gate {
-    /// Its last summary as a leader, as all others know it.
-    pub fn published(&self) -> Option<&Summary> {
-        self.published.as_ref().map(|(summary, _)| summary).filter(|summary| summary.office == Office::Leader)
+impl GatewayState {
+    /// Returns the last published summary, if this node published it as the leader.
+    pub fn leader_summary(&self) -> Option<&Summary> {
+        self.last_summary
+            .as_ref()
+            .map(|(summary, _)| summary)
+            .filter(|summary| summary.office == Office::Leader)
     }
 }
 
 impl Zones {
-    /// When a gateway has something to do.
-    pub fn due(&self) -> Option<Mono> {
-        let gate = self.gate.as_ref()?;
-        let look = (gate.leads && !gate.stale.is_empty()).then_some(gate.next_look);
-        [gate.membership.next_timeout(), look].into_iter().flatten().min()
+    /// Returns the time of the gateway's next timer, or `None` if there is none or this node is not a
+    /// gateway.
+    pub fn next_timeout(&self) -> Option<Mono> {
+        let gate = self.own_gateway.as_ref()?;
+        let review_at = (gate.is_leader && !gate.review_queue.is_empty()).then_some(gate.next_review);
+        [gate.membership.next_timeout(), review_at].into_iter().flatten().min()
     }
 
     pub fn handle_timeout(&mut self, now: Mono) {
-        if let Some(gate) = &mut self.gate {
+        if let Some(gate) = &mut self.own_gateway {
             gate.membership.handle_timeout(now);
         }
     }
 
-    /// Takes office or leaves it, as is due. Whether it took it.
-    pub fn review_office(&mut self, ctx: &mut Context, view: &View<'_>) -> bool {
-        let wanted =
-            self.many && view.may_be_gateway && (self.ranks.contains(&ctx.me) || self.is_finder(ctx, view));
-        match &self.gate {
+    /// Makes this node a gateway, or ends that role, as required. Returns `true` if it became a gateway.
+    pub fn review_gateway_role(&mut self, ctx: &mut Context, view: &View<'_>) -> bool {
+        let wanted = self.is_multi_zone
+            && view.may_be_gateway
+            && (self.ranked_gateways.contains(&ctx.me) || self.is_interim_gateway(ctx, view));
+        match &self.own_gateway {
             None if wanted => {
-                self.take_office(ctx, view);
+                self.become_gateway(ctx, view);
                 true
             }
-            Some(gate) if !wanted && !gate.leads => {
-                self.leave_office(ctx, view);
+            Some(gate) if !wanted && !gate.is_leader => {
+                self.resign_as_gateway(ctx, view);
                 false
             }
             _ => false,
         }
     }
 
-    /// Whether this node found another zone before its own has gateways that know of it: it
-    /// stands in for them until they had the time to meet.
-    fn is_finder(&self, ctx: &Context, view: &View<'_>) -> bool {
+    /// Returns whether this node should be a temporary gateway: it discovered another zone before its own
+    /// zone's gateways did, and substitutes for them until they have had time to connect.
+    fn is_interim_gateway(&self, ctx: &Context, view: &View<'_>) -> bool {
         let now = ctx.now.mono;
         let own = |gateway: &&Gateway| gateway.summary.zone == view.info.zone;
-        let mut leaders = self.gateways.values().filter(own).filter_map(|g| g.leads_since);
-        if leaders.any(|since| since + MEETING <= now) || !view.others.has_remote_link() {
+        let mut leaders = self.gateways.values().filter(own).filter_map(|g| g.leader_since);
+        if leaders.any(|since| since + GATEWAY_DISCOVERY_TIME <= now) || !view.peers.has_remote_link() {
             return false;
         }
         let others = self.gateways.iter().filter(|(node, g)| **node != ctx.me && own(g));
-        let others = others.filter(|(_, gateway)| gateway.is_in_office()).count();
-        // Of many that find one at once, few should.
-        let turn = Duration::from_millis(u64::from(ctx.me.as_bytes()[0]) * 10);
-        self.gate.is_some() || (others < GATEWAYS && self.many_since + turn <= now)
+        let others = others.filter(|(_, gateway)| gateway.is_active()).count();
+        // Stagger by node id, so that only a few of the nodes that discover a zone simultaneously become
+        // gateways.
+        let delay = Duration::from_millis(u64::from(ctx.me.as_bytes()[0]) * 10);
+        self.own_gateway.is_some() || (others < GATEWAYS && self.multi_zone_since + delay <= now)
     }
 
-    fn take_office(&mut self, ctx: &mut Context, view: &View<'_>) {
+    fn become_gateway(&mut self, ctx: &mut Context, view: &View<'_>) {
         let now = ctx.now.mono;
-        self.changes.dials = true;
+        self.changes.dial_targets_changed = true;
         let generation = ctx.wall().0;
         let mut seed = [0; 32];
         ctx.rng.fill_bytes(&mut seed);
         let timing = self.timing.clone();
         let membership = Membership::new(MembershipConfig { me: ctx.me, generation, seed, timing }, now);
-        self.gate = Some(Gate {
-            since: now,
+        self.own_gateway = Some(GatewayState {
+            started_at: now,
             generation,
             membership,
-            leads: false,
-            published: None,
-            is_contradicted: false,
-            contradicted: BTreeSet::new(),
-            looked: now,
-            down: BTreeMap::new(),
-            lost: self.gateways_of_lost_zones(&view.info.zone),
-            missing: BTreeMap::new(),
-            gone: BTreeSet::new(),
-            apart: BTreeSet::new(),
-            taken: BTreeMap::new(),
-            vacant: BTreeMap::new(),
-            no_place: BTreeMap::new(),
+            is_leader: false,
+            last_summary: None,
+            has_conflicting_summary: false,
+            conflicting_workloads: BTreeSet::new(),
+            capacity_checked_at: now,
+            down_since: BTreeMap::new(),
+            initially_lost: self.gateways_of_lost_zones(&view.info.zone),
+            leaders_missing_since: BTreeMap::new(),
+            gone_leaders: BTreeSet::new(),
+            split_leaders: BTreeSet::new(),
+            held_slots: BTreeMap::new(),
+            vacant_slots: BTreeMap::new(),
+            backoff_until: BTreeMap::new(),
             published_at: BTreeMap::new(),
-            stale: BTreeSet::new(),
-            next_look: now,
+            review_queue: BTreeSet::new(),
+            next_review: now,
         });
     }
 
-    fn leave_office(&mut self, ctx: &mut Context, view: &View<'_>) {
+    fn resign_as_gateway(&mut self, ctx: &mut Context, view: &View<'_>) {
         if let Some(generation) = self.leave(ctx) {
-            let summary = Summary { office: Office::None, ..self.summary(ctx, view, generation, false) };
+            let summary =
+                Summary { office: Office::None, ..self.build_summary(ctx, view, generation, false) };
             ctx.publish(
                 RecordKind::SUMMARY,
                 &ctx.me.to_string(),
-                with_support(&summary.encode()),
+                with_roster_support(&summary.encode()),
                 Vec::new(),
             );
         }
     }
 
-    /// Says goodbye to other gateways, if this node is one. Its generation among them is returned.
+    /// Leaves the gateway membership and notifies the other gateways. Returns this node's gateway generation,
+    /// or `None` if it was not a gateway.
     pub fn leave(&mut self, ctx: &mut Context) -> Option<u64> {
-        let mut gate = self.gate.take()?;
+        let mut gate = self.own_gateway.take()?;
         gate.membership.leave(ctx.now.mono);
-        send(ctx, &mut gate.membership);
+        flush_membership(ctx, &mut gate.membership);
         Some(gate.generation)
     }
 
-    /// A gateway is known, or is none any more.
+    /// Updates the gateway membership from a node's summary, which may show that the node has stopped being a
+    /// gateway.
     pub fn on_gateway(&mut self, node: NodeId, summary: &Summary) {
-        let Some(gate) = &mut self.gate else { return };
+        let Some(gate) = &mut self.own_gateway else { return };
         if summary.office == Office::None {
             gate.membership.forget(node);
         } else {
@@ -194,257 +208,275 @@ impl Zones {
         }
     }
 
-    /// A peer holds a summary or an allotment that this node did not publish in this life: one of a life that its
-    /// store forgot, or a clone's. Whether this node knows better, and says its own again. One that does not
-    /// speak for its zone goes by it, as all others do.
-    pub fn contradict(&mut self, kind: RecordKind, key: &str) -> bool {
-        let Some(gate) = &mut self.gate else { return false };
+    /// Handles a summary or zone assignment under this node's key that the current incarnation did not
+    /// publish. It comes from an incarnation that is missing from the store, or from a clone.
+    ///
+    /// Returns `true` if this node will override the record by republishing its own. A node that does not
+    /// represent its zone accepts the record, as all other nodes do.
+    pub fn override_conflicting_record(&mut self, kind: RecordKind, key: &str) -> bool {
+        let Some(gate) = &mut self.own_gateway else { return false };
         match kind {
-            RecordKind::SUMMARY if gate.published.is_some() => gate.is_contradicted = true,
-            RecordKind::ALLOTMENT if gate.leads => {
+            RecordKind::SUMMARY if gate.last_summary.is_some() => gate.has_conflicting_summary = true,
+            RecordKind::ALLOTMENT if gate.is_leader => {
                 let Ok(name) = key.parse::<WorkloadName>() else { return false };
-                gate.stale.insert(name.clone());
-                gate.contradicted.insert(name);
+                gate.review_queue.insert(name.clone());
+                gate.conflicting_workloads.insert(name);
             }
             _ => return false,
         }
         true
     }
 
-    /// There is a link to a peer, which may be a gateway.
+    /// Handles a new link, and announces this node to the peer if both are gateways.
     pub fn on_link(&mut self, now: Mono, peer: NodeId) {
-        if let (Some(gate), true) = (&mut self.gate, self.gateways.contains_key(&peer)) {
+        if let (Some(gate), true) = (&mut self.own_gateway, self.gateways.contains_key(&peer)) {
             gate.membership.announce(now, peer);
         }
     }
 
-    /// A peer, which may be a gateway, is provably alive without a usable link.
-    pub fn heard_indirectly(&mut self, now: Mono, peer: NodeId) {
-        if let Some(gate) = &mut self.gate {
-            gate.membership.heard_indirectly(now, peer);
+    /// Records evidence that a peer, which may be a gateway, is alive although there is no usable link to it.
+    pub fn mark_seen_indirectly(&mut self, now: Mono, peer: NodeId) {
+        if let Some(gate) = &mut self.own_gateway {
+            gate.membership.mark_seen_indirectly(now, peer);
         }
     }
 
-    /// Whether a node of another zone may be alive, as far as zones and their gateways are known to be.
-    pub fn may_live(&self, zone: &str, node: NodeId) -> bool {
+    /// Returns whether a node in another zone may be alive: its zone is not lost, and it is not a gateway
+    /// that is down.
+    pub fn may_be_alive(&self, zone: &str, node: NodeId) -> bool {
         self.states.get(zone).is_some_and(|state| *state != ZoneState::Lost)
-            && !self.gate.as_ref().is_some_and(|gate| gate.down.contains_key(&node))
+            && !self.own_gateway.as_ref().is_some_and(|gate| gate.down_since.contains_key(&node))
     }
 
-    pub fn is_heard_indirectly(&self, peer: NodeId) -> bool {
-        self.gate.as_ref().is_some_and(|gate| gate.membership.is_heard_indirectly(peer))
+    pub fn is_seen_indirectly(&self, peer: NodeId) -> bool {
+        self.own_gateway.as_ref().is_some_and(|gate| gate.membership.is_seen_indirectly(peer))
     }
 
     pub fn set_rtt(&mut self, peer: NodeId, rtt: Duration) {
-        if let Some(gate) = &mut self.gate {
+        if let Some(gate) = &mut self.own_gateway {
             gate.membership.set_rtt(peer, rtt);
         }
     }
 
-    /// A datagram of the gateways' membership.
+    /// Handles a datagram of the gateway membership protocol.
     pub fn on_datagram(&mut self, now: Mono, from: NodeId, bytes: &[u8]) {
         let is_known = self.gateways.contains_key(&from);
-        if let Some(gate) = self.gate.as_mut().filter(|_| is_known) {
-            // A peer that sends nonsense harms nobody but itself.
+        if let Some(gate) = self.own_gateway.as_mut().filter(|_| is_known) {
+            // An invalid datagram affects only its sender, so the error is ignored.
             let _ = gate.membership.handle_datagram(now, from, bytes);
         }
     }
 
-    /// Carries out what the membership of gateways wants.
+    /// Processes the pending outputs of the gateway membership protocol.
     pub fn drain_membership(&mut self, ctx: &mut Context) {
-        if let Some(gate) = &mut self.gate
-            && let Some(generation) = send(ctx, &mut gate.membership)
+        if let Some(gate) = &mut self.own_gateway
+            && let Some(generation) = flush_membership(ctx, &mut gate.membership)
         {
             let wall = ctx.wall().0;
-            // Another life of this node held office later, from a clone of its disk: burials alone would take
-            // minutes to pass it. A member that lies can cause this too, and moves the office to now at most.
-            if generation > gate.generation.saturating_add(NEW_OFFICE) && generation < wall {
+            // A clone of this node's disk was a gateway more recently. Overtaking its generation one
+            // refutation at a time would take minutes, so jump ahead. A malicious member can trigger this
+            // too, but can advance the generation only to the current time.
+            if generation > gate.generation.saturating_add(NEW_TERM_GENERATION_GAP) && generation < wall {
                 gate.membership.outgrow(ctx.now.mono, wall - 1);
-                send(ctx, &mut gate.membership);
+                flush_membership(ctx, &mut gate.membership);
             }
             gate.generation = gate.membership.generation();
             self.is_review_due = true;
         }
     }
 
-    /// Looks which gateways are alive, and which leaders count.
+    /// Determines which gateways are down, and which leaders are gone or lead a split-off part of this zone.
     ///
-    /// Until the gateways of one part of a split zone hold those of the other for dead, each part goes by its
-    /// own view, and may run what the other runs.
-    fn judge_gateways(&mut self, ctx: &Context, view: &View<'_>) {
+    /// Until the gateways in one part of a split zone declare those in the other part down, each part uses
+    /// its own view, and both may run the same slots.
+    fn update_gateway_liveness(&mut self, ctx: &Context, view: &View<'_>) {
         let now = ctx.now.mono;
-        let Some(mut gate) = self.gate.take() else { return };
+        let Some(mut gate) = self.own_gateway.take() else { return };
         let mut down = BTreeMap::new();
         for (&node, gateway) in &self.gateways {
             let is_down = match gate.membership.state(node) {
-                _ if node == ctx.me || !gateway.is_in_office() => false,
+                _ if node == ctx.me || !gateway.is_active() => false,
                 MemberState::Down | MemberState::Left => true,
                 MemberState::Unknown => {
-                    gate.lost.contains(&node) || gateway.since.max(gate.since) + UNHEARD <= now
+                    gate.initially_lost.contains(&node)
+                        || gateway.first_seen.max(gate.started_at) + FIRST_CONTACT_TIMEOUT <= now
                 }
                 _ => false,
             };
             if is_down {
-                down.insert(node, gate.down.get(&node).copied().unwrap_or(now));
+                down.insert(node, gate.down_since.get(&node).copied().unwrap_or(now));
             } else {
-                gate.lost.remove(&node);
+                gate.initially_lost.remove(&node);
             }
         }
-        gate.down = down;
+        gate.down_since = down;
         let missing = self.gateways.iter().filter(|(node, gateway)| {
-            let own = gateway.leads() && gateway.summary.zone == view.info.zone;
-            own && **node != ctx.me && !view.others.is_alive(**node)
+            let own = gateway.is_leader() && gateway.summary.zone == view.info.zone;
+            own && **node != ctx.me && !view.peers.is_alive(**node)
         });
-        gate.missing =
-            missing.map(|(node, _)| (*node, gate.missing.get(node).copied().unwrap_or(now))).collect();
+        gate.leaders_missing_since = missing
+            .map(|(node, _)| (*node, gate.leaders_missing_since.get(node).copied().unwrap_or(now)))
+            .collect();
         let is_gone = |(node, gateway): (&NodeId, &Gateway)| {
-            let since = gate.down.get(node)?;
+            let since = gate.down_since.get(node)?;
             let zone = &gateway.summary.zone;
             let others = || {
-                let of = |(other, gateway): &(&NodeId, &Gateway)| {
-                    *other != node && gateway.summary.zone == *zone && gateway.is_in_office()
+                let is_zone_peer = |(other, gateway): &(&NodeId, &Gateway)| {
+                    *other != node && gateway.summary.zone == *zone && gateway.is_active()
                 };
-                self.gateways.iter().filter(of)
+                self.gateways.iter().filter(is_zone_peer)
             };
-            let led = |(other, gateway): (&NodeId, &Gateway)| {
-                !gate.down.contains_key(other) && gateway.leads_since.is_some_and(|at| at + HANDOVER <= now)
+            let is_successor = |(other, gateway): (&NodeId, &Gateway)| {
+                !gate.down_since.contains_key(other)
+                    && gateway.leader_since.is_some_and(|at| at + HANDOVER_DELAY <= now)
             };
-            // Nobody of its zone is there, or somebody else speaks for it.
-            let all_down = others().all(|(other, _)| gate.down.contains_key(other));
-            let last = others().filter_map(|(other, _)| gate.down.get(other)).max().max(Some(since))?;
-            let is_lost = gate.lost.contains(node) || *last + ZONE_GRACE <= now;
-            let is_gone = others().any(led) || (all_down && is_lost);
-            (gateway.leads() && *zone != view.info.zone && is_gone).then_some(*node)
+            // The leader is gone if all gateways of its zone are down, or if another node leads the zone.
+            let all_down = others().all(|(other, _)| gate.down_since.contains_key(other));
+            let last = others().filter_map(|(other, _)| gate.down_since.get(other)).max().max(Some(since))?;
+            let is_lost = gate.initially_lost.contains(node) || *last + ZONE_GRACE <= now;
+            let is_gone = others().any(is_successor) || (all_down && is_lost);
+            (gateway.is_leader() && *zone != view.info.zone && is_gone).then_some(*node)
         };
-        // A leader of this zone that is dead here is apart if it is alive for other zones. If this gateway
-        // never met it, their summaries decide: by now they would name it as gone.
-        let led_long = self.gateways.get(&ctx.me).and_then(|own| own.leads_since);
-        let led_long = led_long.is_some_and(|since| since + HANDOVER * 3 <= now);
-        let is_apart = |(node, gateway): (&NodeId, &Gateway)| {
-            let remote = self.gateways.values().filter(|g| g.leads() && g.summary.zone != view.info.zone);
+        // A leader of this zone that is down locally but alive for other zones leads a split-off part. If
+        // this gateway has never seen it, the other zones' summaries decide: they would have reported it as
+        // gone by now.
+        let led_long = self.gateways.get(&ctx.me).and_then(|own| own.leader_since);
+        let led_long = led_long.is_some_and(|since| since + HANDOVER_DELAY * 3 <= now);
+        let is_split_off = |(node, gateway): (&NodeId, &Gateway)| {
+            let remote = self.gateways.values().filter(|g| g.is_leader() && g.summary.zone != view.info.zone);
             let mut remote = remote.peekable();
-            let lives = || match gate.membership.state(*node) {
+            let is_alive_remotely = || match gate.membership.state(*node) {
                 MemberState::Unknown => {
                     led_long && remote.peek().is_some() && remote.all(|g| !g.summary.gone.contains(node))
                 }
                 _ => gate.membership.is_alive(*node),
             };
-            // One that took office anew since does not know yet that it led.
-            let in_office = gate.membership.generation_of(*node);
-            let apart = gateway.leads()
-                && in_office
-                    .is_none_or(|known| known <= gateway.summary.generation.saturating_add(NEW_OFFICE))
-                && gate.missing.get(node).is_some_and(|since| *since + self.told_apart_after() <= now)
-                && { lives }();
+            // A node that has since become a gateway again has no record of its leadership yet.
+            let known_generation = gate.membership.generation_of(*node);
+            let apart = gateway.is_leader()
+                && known_generation.is_none_or(|known| {
+                    known <= gateway.summary.generation.saturating_add(NEW_TERM_GENERATION_GAP)
+                })
+                && gate
+                    .leaders_missing_since
+                    .get(node)
+                    .is_some_and(|since| *since + self.split_detection_delay() <= now)
+                && { is_alive_remotely }();
             apart.then_some(*node)
         };
-        gate.gone = self.gateways.iter().filter_map(is_gone).take(NAMED_MAX).collect();
-        gate.apart = self.gateways.iter().filter_map(is_apart).take(NAMED_MAX).collect();
-        self.gate = Some(gate);
+        gate.gone_leaders = self.gateways.iter().filter_map(is_gone).take(NAMED_MAX).collect();
+        gate.split_leaders = self.gateways.iter().filter_map(is_split_off).take(NAMED_MAX).collect();
+        self.own_gateway = Some(gate);
     }
 
-    /// The gateways of other zones detect the death of one of this zone's within this. One that is alive for
-    /// them longer than that was cut off from its zone, and did not die.
-    fn told_apart_after(&self) -> Duration {
+    /// Returns the time within which other zones detect the failure of one of this zone's gateways. A gateway
+    /// that they consider alive for longer has not failed, but is partitioned from its zone.
+    fn split_detection_delay(&self) -> Duration {
         let Timing { wan, gossip_period, .. } = &self.timing;
         wan.patience + wan.timeout_min.saturating_mul(wan.attempts.into()) + gossip_period.saturating_mul(2)
     }
 
-    /// Whether it is not clear yet if the leader before died, or leads another part of the
-    /// zone: its allotments hold until then.
-    fn is_in_doubt(&self, now: Mono, gate: &Gate) -> bool {
-        let missing = self.followed.and_then(|leader| Some((leader, *gate.missing.get(&leader)?)));
+    /// Returns whether it is still unknown if the previous leader failed or leads another part of the zone.
+    /// Its zone assignments stay in effect until that is known.
+    fn is_previous_leader_uncertain(&self, now: Mono, gate: &GatewayState) -> bool {
+        let missing =
+            self.followed_leader.and_then(|leader| Some((leader, *gate.leaders_missing_since.get(&leader)?)));
         missing.is_some_and(|(leader, since)| {
-            gate.membership.is_alive(leader) && now < since + self.told_apart_after()
+            gate.membership.is_alive(leader) && now < since + self.split_detection_delay()
         })
     }
 
-    /// The first by rank leads, once others know it; and leads on until the next one does. If this node
-    /// begins to, the workloads are returned of which it is to [take over](Self::take_over) slots.
+    /// Starts or stops leading. The top-ranked gateway leads once its summary has had time to spread, and
+    /// continues until its successor has taken over.
+    ///
+    /// If this node starts leading, returns the workloads whose slots it must [take over](Self::take_over).
     pub fn review_leadership(&mut self, ctx: &mut Context, view: &View<'_>) -> Option<Vec<WorkloadName>> {
-        self.judge_gateways(ctx, view);
+        self.update_gateway_liveness(ctx, view);
         let now = ctx.now.mono;
-        let first = self.ranks.first().copied();
-        let gate = self.gate.as_ref()?;
-        let is_introduced = gate.published.is_some() && gate.since + INTRODUCTION <= now;
+        let first = self.ranked_gateways.first().copied();
+        let gate = self.own_gateway.as_ref()?;
+        let is_introduced = gate.last_summary.is_some() && gate.started_at + LEADERSHIP_DELAY <= now;
         if first == Some(ctx.me) {
-            if !gate.leads && is_introduced && !self.is_in_doubt(now, gate) {
-                return Some(self.begin_to_lead(ctx, view));
+            if !gate.is_leader && is_introduced && !self.is_previous_leader_uncertain(now, gate) {
+                return Some(self.start_leading(ctx, view));
             }
-        } else if gate.leads && first.is_some_and(|first| self.is_relieved_by(ctx, view, first)) {
-            self.cease_to_lead();
+        } else if gate.is_leader && first.is_some_and(|first| self.is_handover_complete(ctx, view, first)) {
+            self.stop_leading();
         }
         None
     }
 
-    /// Publishes what this zone is, where that changed or is due.
+    /// Publishes the zone's summary if it has changed or is due for a refresh.
     pub fn publish_summary(&mut self, ctx: &mut Context, view: &View<'_>) {
         let now = ctx.now.mono;
-        let Some(gate) = &self.gate else { return };
-        let (leads, generation, is_contradicted) = (gate.leads, gate.generation, gate.is_contradicted);
+        let Some(gate) = &self.own_gateway else { return };
+        let (leads, generation, is_contradicted) =
+            (gate.is_leader, gate.generation, gate.has_conflicting_summary);
         let mut looked = false;
-        let due = match &gate.published {
+        let due = match &gate.last_summary {
             None => true,
-            Some((_, at)) if now.since(*at) < PUBLISH_AGAIN[0] => false,
-            // Two processes with one key would contradict each other without end.
-            Some((_, at)) if is_contradicted && now.since(*at) >= self.steps_together() => true,
+            Some((_, at)) if now.since(*at) < SUMMARY_MIN_INTERVALS[0] => false,
+            // Rate-limited, because two processes with the same key would override each other indefinitely.
+            Some((_, at)) if is_contradicted && now.since(*at) >= self.progress_interval() => true,
             Some((last, at)) => {
-                // Where there is room takes a look at every node.
-                let looks = leads && now.since((*at).max(gate.looked)) >= PUBLISH_AGAIN[1];
-                looked = looks;
-                let new = self.summary(ctx, view, generation, looks);
+                // Computing free capacity requires a scan of all nodes.
+                let with_capacity =
+                    leads && now.since((*at).max(gate.capacity_checked_at)) >= SUMMARY_MIN_INTERVALS[1];
+                looked = with_capacity;
+                let new = self.build_summary(ctx, view, generation, with_capacity);
                 let wait = if !new.differs_in_figures_alone(last) {
-                    PUBLISH_AGAIN[0]
-                } else if looks && (new.members, &new.rooms) != (last.members, &last.rooms) {
-                    PUBLISH_AGAIN[1]
+                    SUMMARY_MIN_INTERVALS[0]
+                } else if with_capacity && (new.members, &new.rooms) != (last.members, &last.rooms) {
+                    SUMMARY_MIN_INTERVALS[1]
                 } else {
-                    REFRESH
+                    SUMMARY_REFRESH_INTERVAL
                 };
                 now.since(*at) >= wait
             }
         };
-        if let Some(gate) = self.gate.as_mut().filter(|_| looked) {
-            gate.looked = now;
+        if let Some(gate) = self.own_gateway.as_mut().filter(|_| looked) {
+            gate.capacity_checked_at = now;
         }
         if due {
-            let summary = self.summary(ctx, view, generation, leads);
-            let (key, body) = (ctx.me.to_string(), with_support(&summary.encode()));
+            let summary = self.build_summary(ctx, view, generation, leads);
+            let (key, body) = (ctx.me.to_string(), with_roster_support(&summary.encode()));
             if is_contradicted {
-                ctx.contradict(RecordKind::SUMMARY, &key, body);
+                ctx.publish_correction(RecordKind::SUMMARY, &key, body);
             } else {
                 ctx.publish(RecordKind::SUMMARY, &key, body, Vec::new());
             }
-            if let Some(gate) = &mut self.gate {
-                (gate.published, gate.is_contradicted) = (Some((summary, now)), false);
+            if let Some(gate) = &mut self.own_gateway {
+                (gate.last_summary, gate.has_conflicting_summary) = (Some((summary, now)), false);
             }
         }
     }
 
-    fn summary(&self, ctx: &Context, view: &View<'_>, generation: u64, looks: bool) -> Summary {
-        let gate = self.gate.as_ref();
-        let named = |list: fn(&Gate) -> &BTreeSet<NodeId>| {
+    fn build_summary(&self, ctx: &Context, view: &View<'_>, generation: u64, with_capacity: bool) -> Summary {
+        let gate = self.own_gateway.as_ref();
+        let named = |list: fn(&GatewayState) -> &BTreeSet<NodeId>| {
             gate.map(|gate| list(gate).iter().copied().collect()).unwrap_or_default()
         };
-        let leads = gate.is_some_and(|gate| gate.leads);
+        let leads = gate.is_some_and(|gate| gate.is_leader);
         Summary {
             zone: view.info.zone.clone(),
             office: if leads { Office::Leader } else { Office::Gateway },
             generation,
             addresses: view.info.addresses.clone(),
             certificate: ByteVec::from(view.info.certificate.to_vec()),
-            members: u32::try_from(view.others.alive().count()).unwrap_or(u32::MAX),
-            slots: self.loads.get(&ctx.me).copied().unwrap_or(0),
-            rooms: if looks { rooms(view) } else { Vec::new() },
-            // Only the leader speaks for the zone.
-            gone: if leads { named(|gate| &gate.gone) } else { Vec::new() },
-            apart: if leads { named(|gate| &gate.apart) } else { Vec::new() },
+            members: u32::try_from(view.peers.alive().count()).unwrap_or(u32::MAX),
+            slots: self.slot_counts.get(&ctx.me).copied().unwrap_or(0),
+            rooms: if with_capacity { capacity_by_labels(view) } else { Vec::new() },
+            // Only the leader reports these lists for the zone.
+            gone: if leads { named(|gate| &gate.gone_leaders) } else { Vec::new() },
+            apart: if leads { named(|gate| &gate.split_leaders) } else { Vec::new() },
             life: Some(view.info.generation),
         }
     }
 }
 
-/// Sends what a membership of gateways wants to. A generation is returned if this node was held for dead.
-fn send(ctx: &mut Context, gateways: &mut Membership) -> Option<u64> {
+/// Sends the pending datagrams of the gateway membership. Returns this node's new generation if it had been
+/// declared down.
+fn flush_membership(ctx: &mut Context, gateways: &mut Membership) -> Option<u64> {
     let mut renewed = None;
     while let Some(output) = gateways.poll_output() {
         match output {

@@ -1,101 +1,103 @@
-//! The zones of the mesh, as this node sees them: which leader its zone [follows](following), and to which
-//! zone each slot is [assigned](assignments).
+//! This node's view of the mesh's zones: which leader its zone [follows](following), and to which zone each
+//! slot is [assigned](assignments).
 //!
-//! All members of a zone know one another. Between zones a few [gateways](gateway) talk. One gateway of each
-//! zone [leads](leading): its summary and its allotments hold for the zone. All members of a zone follow the
-//! same leader, and go by its view of other zones: so they decide alike. A mesh of one zone has none of this.
+//! Membership is complete within a zone. Zones communicate only through a few [gateways](gateway). One
+//! gateway of each zone is its [leader](leading), whose summary and zone assignments are authoritative for
+//! the zone. All members of a zone follow the same leader and use its view of other zones, so they make
+//! consistent decisions. None of this applies to a single-zone mesh.
 
 mod assignments;
+mod capacity;
 mod following;
 pub mod gateway;
 mod leading;
-mod rooms;
 mod slots;
 pub(crate) mod view;
 pub mod zone;
 
 pub(crate) use assignments::Assignment;
-pub(crate) use rooms::free_places;
-pub(crate) use slots::{Claimed, Stage};
+pub(crate) use capacity::free_capacity_by_node;
+pub(crate) use slots::{ClaimedSlots, Stage};
 
 use crate::allotment::Allotment;
 use crate::summary::{Office, Summary};
-use gateway::Gate;
+use gateway::GatewayState;
 use orbweave_model::{Mono, NodeId, SlotRange, WorkloadName};
 use orbweave_state::membership::Timing;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use zone::ZoneState;
 
-/// What this node knows of zones.
+/// This node's view of all zones.
 #[derive(Default)]
 pub(crate) struct Zones {
     /// The gateways of all zones.
     gateways: BTreeMap<NodeId, Gateway>,
-    /// Which slots each leader says that its zone holds.
-    allotments: BTreeMap<WorkloadName, BTreeMap<NodeId, Arc<Allotment>>>,
-    /// How many slots of all workloads these are.
-    loads: BTreeMap<NodeId, u32>,
-    /// To which zone the slots of each workload are assigned.
+    /// The zone assignment that each leader has published, by workload.
+    assignment_records: BTreeMap<WorkloadName, BTreeMap<NodeId, Arc<Allotment>>>,
+    /// Total number of slots in each leader's zone assignments, over all workloads.
+    slot_counts: BTreeMap<NodeId, u32>,
+    /// The zone to which each slot range is assigned, by workload.
     assignments: BTreeMap<WorkloadName, Vec<(SlotRange, Assignment)>>,
-    /// Workloads whose assignments are to be computed anew.
-    unassigned: BTreeSet<WorkloadName>,
-    /// Who should be this zone's gateways, the leader first.
-    ranks: Vec<NodeId>,
-    /// This node as a gateway.
-    gate: Option<Gate>,
+    /// Workloads whose assignments must be recomputed.
+    stale_assignments: BTreeSet<WorkloadName>,
+    /// The nodes that should be this zone's gateways, leader first.
+    ranked_gateways: Vec<NodeId>,
+    /// This node's gateway state, if it is a gateway.
+    own_gateway: Option<GatewayState>,
     timing: Timing,
-    /// The last leaders of zones that are lost, and since when these are.
-    lost: BTreeMap<NodeId, Mono>,
-    /// Whether something changed by which leaders are chosen.
+    /// The last leader of each lost zone, with the time at which the zone was lost.
+    lost_leaders: BTreeMap<NodeId, Mono>,
+    /// Whether an input to leader selection has changed.
     is_review_due: bool,
-    /// The same, where the review may wait until something is decided.
-    is_review_pending: bool,
-    many: bool,
-    /// Since when there is any other zone.
-    many_since: Mono,
+    /// Whether an input to leader selection has changed, but the review can wait until a decision depends on
+    /// it.
+    is_review_deferred: bool,
+    is_multi_zone: bool,
+    /// The time at which this node first detected another zone.
+    multi_zone_since: Mono,
     /// The leader that this zone follows.
-    followed: Option<NodeId>,
-    /// The last gateway of this zone that began to lead, and when by its own clock: its successor takes over
-    /// its slots.
-    predecessor: Option<(u64, NodeId)>,
-    /// Leaders whose allotments count.
-    counted: BTreeSet<NodeId>,
-    /// Leaders of other zones that the followed leader named last as gone.
-    gone: BTreeSet<NodeId>,
+    followed_leader: Option<NodeId>,
+    /// The most recent gateway to lead this zone, with its generation (a timestamp from its own clock). Its
+    /// successor takes over its slots.
+    last_leader: Option<(u64, NodeId)>,
+    /// Leaders whose zone assignments are in effect.
+    recognized_leaders: BTreeSet<NodeId>,
+    /// Leaders of other zones that the followed leader last reported as gone.
+    gone_leaders: BTreeSet<NodeId>,
     states: BTreeMap<String, ZoneState>,
     changes: Changes,
 }
 
-/// A gateway, by its last summary.
+/// A known gateway and its latest summary.
 #[derive(Debug)]
 struct Gateway {
     summary: Arc<Summary>,
-    /// Since when this node knows it.
-    since: Mono,
-    /// Since when it leads, as far as this node heard.
-    leads_since: Option<Mono>,
+    /// The time at which this node first saw the gateway.
+    first_seen: Mono,
+    /// The time at which this node first saw the gateway as a leader. `None` if it is not a leader.
+    leader_since: Option<Mono>,
 }
 
 impl Gateway {
-    fn leads(&self) -> bool {
+    fn is_leader(&self) -> bool {
         self.summary.office == Office::Leader
     }
 
-    fn is_in_office(&self) -> bool {
+    fn is_active(&self) -> bool {
         self.summary.office != Office::None
     }
 }
 
-/// What others have to look at after zones changed something.
+/// Changes in zone state that the rest of the node must react to.
 #[derive(Debug, Default)]
 pub(crate) struct Changes {
-    /// Workloads to evaluate.
+    /// Workloads to re-evaluate.
     pub touched: BTreeSet<WorkloadName>,
-    /// Whether all of them are to be evaluated.
+    /// Whether all workloads must be re-evaluated.
     pub all_touched: bool,
-    /// Whether another set of peers may have to be dialled.
-    pub dials: bool,
+    /// Whether the set of peers to dial may have changed.
+    pub dial_targets_changed: bool,
 }
 
 impl Zones {
@@ -103,58 +105,58 @@ impl Zones {
         Self { timing, ..Self::default() }
     }
 
-    /// What changed since this was asked last.
+    /// Returns and clears the changes accumulated since the last call.
     pub fn take_changes(&mut self) -> Changes {
         std::mem::take(&mut self.changes)
     }
 
-    /// Something changed by which leaders are chosen.
+    /// Marks leader selection for review because one of its inputs changed.
     pub fn request_review(&mut self) {
         self.is_review_due = true;
     }
 
-    /// Whether there is any other zone.
-    pub fn is_many(&self) -> bool {
-        self.many
+    /// Returns whether the mesh has more than one zone.
+    pub fn is_multi_zone(&self) -> bool {
+        self.is_multi_zone
     }
 
-    /// How many zones this node knows, its own one too.
-    fn count(&self) -> usize {
+    /// Returns the number of known zones, including this node's own.
+    fn zone_count(&self) -> usize {
         self.states.len()
     }
 
-    /// The leader that this zone follows.
+    /// Returns the leader that this zone follows.
     pub fn followed_leader(&self) -> Option<NodeId> {
-        self.followed
+        self.followed_leader
     }
 
-    /// The leaders of other zones that it named last as gone.
+    /// Returns the leaders of other zones that the followed leader last reported as gone.
     pub fn gone_leaders(&self) -> &BTreeSet<NodeId> {
-        &self.gone
+        &self.gone_leaders
     }
 
-    /// Whether what a leader allots counts.
-    pub fn counts(&self, leader: NodeId) -> bool {
-        self.counted.contains(&leader)
+    /// Returns whether the zone assignments of `leader` are in effect.
+    pub fn is_recognized(&self, leader: NodeId) -> bool {
+        self.recognized_leaders.contains(&leader)
     }
 
-    /// Who should be this zone's gateways, the leader first.
-    pub fn ranks(&self) -> &[NodeId] {
-        &self.ranks
+    /// Returns the nodes that should be this zone's gateways, leader first.
+    pub fn ranked_gateways(&self) -> &[NodeId] {
+        &self.ranked_gateways
     }
 
-    /// Whether this node is a gateway.
+    /// Returns whether this node is a gateway.
     pub fn is_gateway(&self) -> bool {
-        self.gate.is_some()
+        self.own_gateway.is_some()
     }
 
-    /// Whether it falls to this node to talk with other zones: it is a gateway, or its zone knows of no other
-    /// yet.
-    pub fn speaks_remotely(&self, own: &str) -> bool {
-        self.gate.is_some() || !self.gateways.values().any(|gateway| gateway.summary.zone != own)
+    /// Returns whether this node is responsible for communicating with other zones: it is a gateway, or no
+    /// gateway of another zone is known yet.
+    pub fn handles_cross_zone_traffic(&self, own_zone: &str) -> bool {
+        self.own_gateway.is_some() || !self.gateways.values().any(|gateway| gateway.summary.zone != own_zone)
     }
 
-    /// The zone that a gateway says it is of.
+    /// Returns the zone named in a gateway's summary.
     pub fn zone_of(&self, gateway: NodeId) -> Option<&str> {
         self.gateways.get(&gateway).map(|gateway| gateway.summary.zone.as_str())
     }
@@ -163,7 +165,7 @@ impl Zones {
         self.gateways.get(&gateway).map(|gateway| &*gateway.summary)
     }
 
-    /// The last summary of each gateway.
+    /// Returns the latest summary of each gateway.
     pub fn summaries(&self) -> impl Iterator<Item = (NodeId, &Arc<Summary>)> {
         self.gateways.iter().map(|(node, gateway)| (*node, &gateway.summary))
     }

@@ -1,5 +1,5 @@
-//! What a leader does with slots of which the same is known: its zone holds them, gives them back, or may
-//! take them.
+//! The leader's decision for a range of slots with identical state: hold them, release them, or treat them as
+//! vacant.
 
 use super::assignments::Assignment;
 use crate::claim::{ClaimRange, EPOCH_MAX};
@@ -7,48 +7,49 @@ use orbweave_model::{Mono, SlotRange};
 use orbweave_scheduler::rivals::{self, Holding, Phase, Reconcile};
 use std::time::Duration;
 
-/// Slots that this zone took.
+/// The state of slots that this zone holds.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub(super) struct Taken {
+pub(super) struct HeldSlots {
     pub epoch: u64,
     pub score: i64,
-    /// Since when no node of the zone is a place for them.
-    pub unplaced: Option<Mono>,
-    /// They run here until another zone runs them.
-    pub given_back: bool,
+    /// The time since which the slots have not been placed on a node of this zone.
+    pub unplaced_since: Option<Mono>,
+    /// Whether the zone is releasing the slots. They keep running here until another zone runs them.
+    pub is_releasing: bool,
 }
 
-/// Slots that no zone holds.
+/// The state of slots that no zone holds.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub(super) struct Vacant {
+pub(super) struct VacantSlots {
     pub since: Mono,
-    /// The highest epoch at which any zone held them.
+    /// The highest epoch at which any zone held the slots.
     pub epoch_seen: u64,
 }
 
-/// What is known of some slots of a workload.
-pub(super) enum Fact {
-    /// This zone took them.
-    Taken(Taken),
-    /// A node of this zone claims them, and is so far with them.
+/// One piece of information about a range of a workload's slots.
+pub(super) enum SlotFact {
+    /// This zone holds the slots.
+    Held(HeldSlots),
+    /// A node of this zone claims the slots, and has reached the given stage.
     Claimed(Holding, Stage),
     Assigned(Assignment),
-    /// A leader's allotment has them, at this epoch; whether it is another zone that keeps them.
-    Allotted(u64, bool),
-    /// They were vacant when they were looked at last.
+    /// A leader's zone assignment contains the slots: its epoch, and whether it is from another zone that is
+    /// keeping them.
+    InAssignmentRecord(u64, bool),
+    /// The slots were vacant at the last review, and have been since the given time.
     Vacant(Mono),
 }
 
 /// Slots that a node of this zone claims.
-pub(crate) struct Claimed {
+pub(crate) struct ClaimedSlots {
     pub slots: SlotRange,
     pub holding: Holding,
     pub stage: Stage,
-    /// Whether the node is absent, and the workload waits for it.
+    /// Whether the node is absent and the workload is waiting for it to return.
     pub is_absent: bool,
 }
 
-/// How far a node is with slots that it holds.
+/// A node's progress in running the slots that it holds.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) struct Stage {
     pub phase: Phase,
@@ -58,96 +59,101 @@ pub(crate) struct Stage {
 }
 
 impl Stage {
-    /// Nobody holds them yet.
+    /// The stage of slots that no node holds yet.
     pub const NONE: Self = Self { phase: Phase::Preparing, generation: None, settled: None, failed: None };
 
-    pub fn of(range: &ClaimRange) -> Self {
+    pub fn from_range(range: &ClaimRange) -> Self {
         let ClaimRange { phase, generation, settled, failed, .. } = *range;
         Self { phase, generation, settled, failed }
     }
 }
 
-/// What becomes of some slots.
+/// The leader's decision for a range of slots.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub(super) enum Verdict {
-    /// This zone holds them, and a node of it is so far.
-    Taken(Taken, Stage),
-    Vacant(Vacant),
-    /// This zone found no place for them.
-    GivenUp,
-    /// Another zone holds them.
+pub(super) enum SlotDecision {
+    /// This zone holds the slots, and its node has reached the given stage.
+    Held(HeldSlots, Stage),
+    Vacant(VacantSlots),
+    /// This zone could not place the slots, and releases them.
+    Released,
+    /// Another zone holds the slots.
     Elsewhere,
 }
 
-/// What becomes of slots of which this is known, where those that find no node are
-/// given back after so long, and are tried here again after so long if no other zone has them.
-pub(super) fn judge(
+/// Decides what happens to the slots that `facts` describe. Unplaced slots are released after
+/// `placement_timeout`, and are retried in this zone after `retry_after` if no other zone holds them.
+pub(super) fn decide_slots(
     now: Mono,
     rule: Reconcile,
-    (patience, again): (Duration, Duration),
-    facts: &[Fact],
-) -> Verdict {
-    let held = kept_here(rule, facts);
+    (placement_timeout, retry_after): (Duration, Duration),
+    facts: &[SlotFact],
+) -> SlotDecision {
+    let held = winning_local_claim(rule, facts);
     let (mut mine, mut assignment, mut vacant_since) = (None, Assignment::Vacant, None);
     let (mut epoch_seen, mut kept_elsewhere) = (0, false);
     for fact in facts {
         match fact {
-            Fact::Taken(taken) => mine = Some(*taken),
-            Fact::Assigned(to) => assignment = *to,
-            Fact::Allotted(epoch, elsewhere) => {
+            SlotFact::Held(taken) => mine = Some(*taken),
+            SlotFact::Assigned(to) => assignment = *to,
+            SlotFact::InAssignmentRecord(epoch, elsewhere) => {
                 epoch_seen = epoch_seen.max(*epoch);
                 kept_elsewhere |= *elsewhere;
             }
-            Fact::Vacant(since) => vacant_since = Some(*since),
-            Fact::Claimed(..) => {}
+            SlotFact::Vacant(since) => vacant_since = Some(*since),
+            SlotFact::Claimed(..) => {}
         }
     }
     let elsewhere = matches!(assignment, Assignment::Elsewhere | Assignment::RunsElsewhere);
     let Some(mut mine) = mine else {
-        // Slots that this zone gave up a moment ago may still be in its allotment.
+        // Slots that this zone has just released may still be in its published assignment.
         let elsewhere = elsewhere || (assignment == Assignment::Here && kept_elsewhere);
         return match held {
-            // They were held before there were zones, or by a part that was apart.
+            // A node claimed the slots before the mesh had several zones, or while this zone was split.
             Some((_, stage)) if !elsewhere => {
                 let epoch = epoch_after(epoch_seen);
-                Verdict::Taken(Taken { epoch, score: 0, unplaced: None, given_back: false }, stage)
+                SlotDecision::Held(
+                    HeldSlots { epoch, score: 0, unplaced_since: None, is_releasing: false },
+                    stage,
+                )
             }
             _ if assignment == Assignment::Vacant => {
-                Verdict::Vacant(Vacant { since: vacant_since.unwrap_or(now), epoch_seen })
+                SlotDecision::Vacant(VacantSlots { since: vacant_since.unwrap_or(now), epoch_seen })
             }
-            _ => Verdict::Elsewhere,
+            _ => SlotDecision::Elsewhere,
         };
     };
     let stays = held.is_some_and(|(holding, _)| !holding.yields);
-    mine.unplaced = if stays { None } else { Some(mine.unplaced.unwrap_or(now)) };
-    let unplaced_for = mine.unplaced.map_or(Duration::ZERO, |since| now.since(since));
-    if held.is_some() && !kept_elsewhere && unplaced_for >= again {
-        // No other zone took them meanwhile, and here somebody may have room by now.
-        (mine.unplaced, mine.given_back) = (Some(now), false);
-    } else if unplaced_for >= patience {
-        mine.given_back = true;
+    mine.unplaced_since = if stays { None } else { Some(mine.unplaced_since.unwrap_or(now)) };
+    let unplaced_for = mine.unplaced_since.map_or(Duration::ZERO, |since| now.since(since));
+    if held.is_some() && !kept_elsewhere && unplaced_for >= retry_after {
+        // No other zone has taken the slots, and a local node may have capacity by now.
+        (mine.unplaced_since, mine.is_releasing) = (Some(now), false);
+    } else if unplaced_for >= placement_timeout {
+        mine.is_releasing = true;
     } else if stays {
-        mine.given_back = false;
+        mine.is_releasing = false;
     }
     match held {
-        Some((_, stage)) => Verdict::Taken(mine, stage),
-        None if mine.given_back => Verdict::GivenUp,
-        None if elsewhere => Verdict::Elsewhere,
-        None => Verdict::Taken(mine, Stage::NONE),
+        Some((_, stage)) => SlotDecision::Held(mine, stage),
+        None if mine.is_releasing => SlotDecision::Released,
+        None if elsewhere => SlotDecision::Elsewhere,
+        None => SlotDecision::Held(mine, Stage::NONE),
     }
 }
 
-/// The claim of the node of this zone that keeps slots of which this is known.
-pub(super) fn kept_here(rule: Reconcile, facts: &[Fact]) -> Option<(Holding, Stage)> {
-    let claims =
-        || facts.iter().filter_map(|f| if let Fact::Claimed(h, stage) = f { Some((h, stage)) } else { None });
-    let keeper = rivals::keeper(rule, claims().map(|(holding, _)| holding))?.holder;
-    let (holding, stage) = claims().find(|(holding, _)| holding.holder == keeper)?;
+/// Returns the winning claim among this zone's nodes on the slots that `facts` describe, unless it is
+/// draining.
+pub(super) fn winning_local_claim(rule: Reconcile, facts: &[SlotFact]) -> Option<(Holding, Stage)> {
+    let claims = || {
+        facts.iter().filter_map(|f| if let SlotFact::Claimed(h, stage) = f { Some((h, stage)) } else { None })
+    };
+    let winner = rivals::keeper(rule, claims().map(|(holding, _)| holding))?.holder;
+    let (holding, stage) = claims().find(|(holding, _)| holding.holder == winner)?;
     (holding.phase != Phase::Draining).then_some((*holding, *stage))
 }
 
-/// The epoch at which a zone takes slots that others held at this one. A member that lies may have
-/// claimed the highest that there is.
+/// Returns the epoch at which a zone takes slots that were held at epoch `seen`. It saturates, because a
+/// malicious member may have claimed the maximum epoch.
 pub(super) fn epoch_after(seen: u64) -> u64 {
     seen.saturating_add(1).min(EPOCH_MAX)
 }

@@ -1,8 +1,8 @@
-//! Zones alone, rule by rule: what this node makes of the summaries and allotments of gateways.
+//! Unit tests for how a node processes gateway summaries and zone assignments.
 
-use super::slots::{Fact, Taken, Verdict, judge};
-use super::view::{Others, View};
-use super::{Assignment, Claimed, Stage, Zones};
+use super::slots::{HeldSlots, SlotDecision, SlotFact, decide_slots};
+use super::view::{View, ZonePeers};
+use super::{Assignment, ClaimedSlots, Stage, Zones};
 use crate::allotment::Allotment;
 use crate::catalogue::Catalogue;
 use crate::claim::{Claim, ClaimRange};
@@ -11,7 +11,7 @@ use crate::io::Output;
 use crate::message::Message;
 use crate::node_info::NodeInfo;
 use crate::summary::{Office, Summary};
-use crate::testing::{BEGIN, Papers, node_info};
+use crate::testing::{START_TIME, TestMesh, node_info};
 use crate::workload::WorkloadSpec;
 use orbweave_model::{NodeId, Resources, SlotRange, Slots, WorkloadName};
 use orbweave_scheduler::contract::{Contract, Replace};
@@ -31,7 +31,7 @@ const REMOTE: NodeId = NodeId([99; 32]);
 /// The members of this zone that are alive.
 struct Members(BTreeSet<NodeId>);
 
-impl Others for Members {
+impl ZonePeers for Members {
     fn alive(&self) -> Box<dyn Iterator<Item = NodeId> + '_> {
         Box::new(self.0.iter().copied())
     }
@@ -53,8 +53,8 @@ impl Others for Members {
     }
 }
 
-struct Bench {
-    papers: Papers,
+struct Fixture {
+    mesh: TestMesh,
     ctx: Context,
     zones: Zones,
     info: NodeInfo,
@@ -63,38 +63,38 @@ struct Bench {
     members: Members,
 }
 
-impl Bench {
-    /// A node in a zone with these others.
+impl Fixture {
+    /// Creates a node whose zone also contains `others`.
     fn new(others: &[NodeId]) -> Self {
-        let papers = Papers::new();
+        let papers = TestMesh::new();
         let ctx = papers.context(1);
         let info = node_info("here");
         let members: BTreeSet<NodeId> = others.iter().copied().chain([ctx.me]).collect();
         let nodes = members.iter().map(|node| (*node, Arc::new(info.clone()))).collect();
         let (zones, catalogue) = (Zones::new(Timing::default()), Catalogue::new(RollbackGuard::new()));
-        Self { papers, ctx, zones, info, nodes, catalogue, members: Members(members) }
+        Self { mesh: papers, ctx, zones, info, nodes, catalogue, members: Members(members) }
     }
 
-    fn act<T>(&mut self, act: impl FnOnce(&mut Zones, &mut Context, &View<'_>) -> T) -> T {
+    fn with_zones<T>(&mut self, act: impl FnOnce(&mut Zones, &mut Context, &View<'_>) -> T) -> T {
         let view = View {
             info: &self.info,
             nodes: &self.nodes,
             catalogue: &self.catalogue,
             is_scheduled: false,
             may_be_gateway: true,
-            others: &self.members,
+            peers: &self.members,
         };
         act(&mut self.zones, &mut self.ctx, &view)
     }
 
-    /// An operator hands in a workload.
-    fn specify(&mut self, name: &WorkloadName, replicas: u32, partition: Option<Contract>) {
-        let spec = WorkloadSpec { need: NEED, partition, ..self.papers.spec(replicas) };
-        self.papers.specify((&mut self.ctx, &mut self.catalogue), name, &spec, true);
+    /// Submits a workload as an operator.
+    fn submit_workload(&mut self, name: &WorkloadName, replicas: u32, partition: Option<Contract>) {
+        let spec = WorkloadSpec { need: NEED, partition, ..self.mesh.spec(replicas) };
+        self.mesh.submit_spec((&mut self.ctx, &mut self.catalogue), name, &spec, true);
     }
 
-    /// A gateway leads its zone from now on, and names these leaders as gone.
-    fn lead(&mut self, node: NodeId, zone: &str, generation: u64, gone: &[NodeId]) {
+    /// Delivers a summary in which `node` leads `zone` and reports the leaders in `gone` as gone.
+    fn announce_leader(&mut self, node: NodeId, zone: &str, generation: u64, gone: &[NodeId]) {
         let summary = Summary {
             zone: zone.to_owned(),
             office: Office::Leader,
@@ -108,52 +108,52 @@ impl Bench {
             apart: Vec::new(),
             life: None,
         };
-        self.act(|zones, ctx, view| zones.on_summary(ctx, view, node, Arc::new(summary)));
+        self.with_zones(|zones, ctx, view| zones.on_summary(ctx, view, node, Arc::new(summary)));
         self.review();
     }
 
     fn review(&mut self) {
         self.zones.request_review();
-        self.act(|zones, ctx, view| zones.review(ctx, view, true));
+        self.with_zones(|zones, ctx, view| zones.review(ctx, view, true));
     }
 
-    /// A leader publishes that its zone runs some slots.
-    fn allot(&mut self, name: &WorkloadName, leader: NodeId, slots: std::ops::Range<u32>, epoch: u64) {
+    /// Delivers a zone assignment in which the zone of `leader` runs `slots`.
+    fn assign_slots(&mut self, name: &WorkloadName, leader: NodeId, slots: std::ops::Range<u32>, epoch: u64) {
         let claim = Claim::of(slots.map(|slot| ClaimRange::one(slot, epoch, Phase::Running, 0, None)));
         let allotment = Arc::new(Allotment { zone: String::new(), claim, yields: Slots::default() });
-        self.zones.on_allotment(&mut self.ctx, name, leader, allotment);
+        self.zones.on_assignment_record(&mut self.ctx, name, leader, allotment);
     }
 
     fn assignments(&mut self, name: &WorkloadName) -> Vec<Assignment> {
-        self.zones.assign(self.ctx.now.mono, &self.catalogue, name);
+        self.zones.update_assignments(self.ctx.now.mono, &self.catalogue, name);
         let slots = self.catalogue.workloads()[name].slots();
         (0..slots).map(|slot| self.zones.assignment(&self.catalogue, name, slot)).collect()
     }
 
-    fn pass(&mut self, seconds: u64) {
+    fn advance(&mut self, seconds: u64) {
         let time = Duration::from_secs(seconds);
         self.ctx.now.mono = self.ctx.now.mono + time;
         self.ctx.now.wall = self.ctx.now.wall + time;
     }
 
-    /// Does what a gateway does once a second. Its new summary comes back to itself.
+    /// Runs a gateway's once-per-second work. A newly published summary is fed back to the node and returned.
     fn tick(&mut self) -> Option<Summary> {
         self.review();
-        self.act(Zones::review_office);
-        self.act(Zones::review_leadership);
-        self.act(Zones::publish_summary);
+        self.with_zones(Zones::review_gateway_role);
+        self.with_zones(Zones::review_leadership);
+        self.with_zones(Zones::publish_summary);
         let draft = self.ctx.next_draft()?;
         let (me, summary) = (self.ctx.me, Summary::decode(&draft.body).unwrap());
-        self.act(|zones, ctx, view| zones.on_summary(ctx, view, me, Arc::new(summary.clone())));
+        self.with_zones(|zones, ctx, view| zones.on_summary(ctx, view, me, Arc::new(summary.clone())));
         self.review();
         Some(summary)
     }
 
-    /// Has this node lead its zone, of which it is the only member.
-    fn begin_to_lead(&mut self) {
-        self.lead(REMOTE, "there", 1, &[]);
+    /// Makes this node the leader of its zone, of which it is the only member.
+    fn become_leader(&mut self) {
+        self.announce_leader(REMOTE, "there", 1, &[]);
         assert_eq!(self.tick().map(|summary| summary.office), Some(Office::Gateway));
-        self.pass(1);
+        self.advance(1);
         assert_eq!(self.tick().map(|summary| summary.office), Some(Office::Leader));
         assert_eq!(self.zones.followed_leader(), Some(self.ctx.me));
     }
@@ -166,178 +166,199 @@ fn workload() -> WorkloadName {
 #[test]
 fn a_zone_follows_a_dead_leader_until_another_one_leads() {
     let (one, other) = (NodeId([7; 32]), NodeId([8; 32]));
-    let mut bench = Bench::new(&[one, other]);
-    assert_eq!((bench.zones.is_many(), bench.zones.followed_leader()), (false, None));
-    bench.lead(REMOTE, "there", 1, &[]);
-    assert_eq!((bench.zones.is_many(), bench.zones.followed_leader()), (true, None));
-    bench.lead(one, "here", 1, &[]);
-    assert_eq!(bench.zones.followed_leader(), Some(one));
-    bench.members.0.remove(&one);
-    bench.review();
-    assert_eq!(bench.zones.followed_leader(), Some(one));
-    bench.lead(other, "here", 2, &[]);
-    assert_eq!(bench.zones.followed_leader(), Some(other));
-    assert_eq!((bench.zones.counts(one), bench.zones.counts(REMOTE)), (false, true));
+    let mut fixture = Fixture::new(&[one, other]);
+    assert_eq!((fixture.zones.is_multi_zone(), fixture.zones.followed_leader()), (false, None));
+    fixture.announce_leader(REMOTE, "there", 1, &[]);
+    assert_eq!((fixture.zones.is_multi_zone(), fixture.zones.followed_leader()), (true, None));
+    fixture.announce_leader(one, "here", 1, &[]);
+    assert_eq!(fixture.zones.followed_leader(), Some(one));
+    fixture.members.0.remove(&one);
+    fixture.review();
+    assert_eq!(fixture.zones.followed_leader(), Some(one));
+    fixture.announce_leader(other, "here", 2, &[]);
+    assert_eq!(fixture.zones.followed_leader(), Some(other));
+    assert_eq!((fixture.zones.is_recognized(one), fixture.zones.is_recognized(REMOTE)), (false, true));
 }
 
 #[test]
-fn of_two_zones_that_hold_a_slot_one_keeps_it() {
+fn one_zone_wins_a_slot_that_two_zones_hold() {
     let (name, leader) = (workload(), NodeId([7; 32]));
-    let mut bench = Bench::new(&[leader]);
-    bench.specify(&name, 4, None);
-    assert_eq!(bench.assignments(&name), [Assignment::Here; 4], "there is no other zone");
-    bench.lead(REMOTE, "there", 1, &[]);
-    bench.lead(leader, "here", 1, &[]);
-    assert_eq!(bench.assignments(&name), [Assignment::Vacant; 4]);
-    bench.allot(&name, leader, 0..2, 1);
-    bench.allot(&name, REMOTE, 1..3, 2);
+    let mut fixture = Fixture::new(&[leader]);
+    fixture.submit_workload(&name, 4, None);
+    assert_eq!(fixture.assignments(&name), [Assignment::Here; 4], "there is no other zone");
+    fixture.announce_leader(REMOTE, "there", 1, &[]);
+    fixture.announce_leader(leader, "here", 1, &[]);
+    assert_eq!(fixture.assignments(&name), [Assignment::Vacant; 4]);
+    fixture.assign_slots(&name, leader, 0..2, 1);
+    fixture.assign_slots(&name, REMOTE, 1..3, 2);
     let (here, there) = (Assignment::Here, Assignment::RunsElsewhere);
-    assert_eq!(bench.assignments(&name), [here, there, there, Assignment::Vacant]);
-    assert_eq!(bench.zones.keeper(&bench.catalogue, &name, 1).map(|keeper| keeper.holder), Some(REMOTE));
-    bench.zones.drop_allotment(&mut bench.ctx, &name, REMOTE);
-    assert_eq!(bench.assignments(&name), [here, here, Assignment::Vacant, Assignment::Vacant]);
+    assert_eq!(fixture.assignments(&name), [here, there, there, Assignment::Vacant]);
+    assert_eq!(
+        fixture.zones.winning_claim(&fixture.catalogue, &name, 1).map(|keeper| keeper.holder),
+        Some(REMOTE)
+    );
+    fixture.zones.drop_assignment_record(&mut fixture.ctx, &name, REMOTE);
+    assert_eq!(fixture.assignments(&name), [here, here, Assignment::Vacant, Assignment::Vacant]);
 }
 
 #[test]
 fn the_slots_of_a_lost_zone_are_vacant_unless_their_workload_waits_for_it() {
     let (patient, other, leader) = ("patient".parse().unwrap(), workload(), NodeId([7; 32]));
-    let mut bench = Bench::new(&[leader]);
-    bench.specify(&patient, 1, Some(Contract { replace: Replace::Never, ..Contract::default() }));
-    bench.specify(&other, 1, None);
-    bench.lead(REMOTE, "there", 1, &[]);
-    bench.lead(leader, "here", 1, &[]);
-    bench.allot(&patient, REMOTE, 0..1, 1);
-    bench.allot(&other, REMOTE, 0..1, 1);
-    bench.lead(leader, "here", 1, &[REMOTE]);
-    assert_eq!(bench.assignments(&other), [Assignment::Vacant]);
-    assert_eq!(bench.assignments(&patient), [Assignment::Elsewhere]);
-    let awaited = bench.zones.awaited(bench.ctx.now.mono, &bench.catalogue, &patient, 0);
-    assert_eq!(awaited, Some(("there", bench.ctx.now.mono)));
+    let mut fixture = Fixture::new(&[leader]);
+    fixture.submit_workload(&patient, 1, Some(Contract { replace: Replace::Never, ..Contract::default() }));
+    fixture.submit_workload(&other, 1, None);
+    fixture.announce_leader(REMOTE, "there", 1, &[]);
+    fixture.announce_leader(leader, "here", 1, &[]);
+    fixture.assign_slots(&patient, REMOTE, 0..1, 1);
+    fixture.assign_slots(&other, REMOTE, 0..1, 1);
+    fixture.announce_leader(leader, "here", 1, &[REMOTE]);
+    assert_eq!(fixture.assignments(&other), [Assignment::Vacant]);
+    assert_eq!(fixture.assignments(&patient), [Assignment::Elsewhere]);
+    let awaited = fixture.zones.awaited_zone(fixture.ctx.now.mono, &fixture.catalogue, &patient, 0);
+    assert_eq!(awaited, Some(("there", fixture.ctx.now.mono)));
 }
 
 #[test]
-fn a_leader_takes_vacant_slots_as_far_as_there_is_room() {
+fn a_leader_takes_vacant_slots_up_to_its_capacity() {
     let name = workload();
-    let mut bench = Bench::new(&[]);
-    bench.specify(&name, 4, None);
-    bench.begin_to_lead();
-    assert_eq!(bench.zones.take_queue(&bench.ctx), BTreeSet::from([name.clone()]));
-    bench.zones.assign(bench.ctx.now.mono, &bench.catalogue, &name);
-    let mut review = bench.act(|zones, ctx, view| zones.review_slots(ctx, view, &name, (Vec::new(), false)));
-    assert_eq!(review.wanted(), Some(0));
-    bench.act(|zones, ctx, view| zones.take_vacant(ctx, view, &name, &mut review, 3));
-    bench.act(|zones, ctx, view| zones.publish_allotment(ctx, view, &name, review));
-    let draft = bench.ctx.next_draft().unwrap();
+    let mut fixture = Fixture::new(&[]);
+    fixture.submit_workload(&name, 4, None);
+    fixture.become_leader();
+    assert_eq!(fixture.zones.take_queue(&fixture.ctx), BTreeSet::from([name.clone()]));
+    fixture.zones.update_assignments(fixture.ctx.now.mono, &fixture.catalogue, &name);
+    let mut review =
+        fixture.with_zones(|zones, ctx, view| zones.review_slots(ctx, view, &name, (Vec::new(), false)));
+    assert_eq!(review.next_slot(), Some(0));
+    fixture.with_zones(|zones, ctx, view| zones.take_vacant(ctx, view, &name, &mut review, 3));
+    fixture.with_zones(|zones, ctx, view| zones.publish_assignment(ctx, view, &name, review));
+    let draft = fixture.ctx.next_draft().unwrap();
     let allotment = Allotment::decode(&draft.body).unwrap();
     assert_eq!((draft.kind, &*allotment.zone, allotment.claim.len()), (RecordKind::ALLOTMENT, "here", 3));
-    assert_eq!(bench.zones.unplaced(&name), Some(0), "no node claims them yet");
+    assert_eq!(fixture.zones.first_unplaced_slot(&name), Some(0), "no node claims them yet");
 }
 
 #[test]
-fn a_leader_contradicts_what_a_clone_of_it_published() {
+fn a_leader_overrides_records_published_by_its_clone() {
     let name = workload();
-    let mut bench = Bench::new(&[]);
-    bench.specify(&name, 4, None);
-    let is_contradicted = |bench: &mut Bench, kind| bench.zones.contradict(kind, name.as_str());
-    assert!(!is_contradicted(&mut bench, RecordKind::ALLOTMENT), "it goes by it until it leads");
-    bench.begin_to_lead();
-    while bench.ctx.next_draft().is_some() {}
-    assert!(is_contradicted(&mut bench, RecordKind::ALLOTMENT));
-    assert!(is_contradicted(&mut bench, RecordKind::SUMMARY));
-    assert!(bench.zones.take_queue(&bench.ctx).contains(&name));
-    let publish = |bench: &mut Bench| {
-        let review = bench.act(|zones, ctx, view| zones.review_slots(ctx, view, &name, (Vec::new(), false)));
-        bench.act(|zones, ctx, view| zones.publish_allotment(ctx, view, &name, review));
-        bench.ctx.next_draft()
+    let mut fixture = Fixture::new(&[]);
+    fixture.submit_workload(&name, 4, None);
+    let is_contradicted =
+        |fixture: &mut Fixture, kind| fixture.zones.override_conflicting_record(kind, name.as_str());
+    assert!(
+        !is_contradicted(&mut fixture, RecordKind::ALLOTMENT),
+        "a node accepts the record until it leads"
+    );
+    fixture.become_leader();
+    while fixture.ctx.next_draft().is_some() {}
+    assert!(is_contradicted(&mut fixture, RecordKind::ALLOTMENT));
+    assert!(is_contradicted(&mut fixture, RecordKind::SUMMARY));
+    assert!(fixture.zones.take_queue(&fixture.ctx).contains(&name));
+    let publish = |fixture: &mut Fixture| {
+        let review =
+            fixture.with_zones(|zones, ctx, view| zones.review_slots(ctx, view, &name, (Vec::new(), false)));
+        fixture.with_zones(|zones, ctx, view| zones.publish_assignment(ctx, view, &name, review));
+        fixture.ctx.next_draft()
     };
-    let draft = publish(&mut bench).unwrap();
+    let draft = publish(&mut fixture).unwrap();
     let allotment = Allotment::decode(&draft.body).unwrap();
-    assert!(draft.contradicts && allotment.claim.is_empty(), "its zone holds none of the slots");
-    assert!(publish(&mut bench).is_none(), "once is enough");
-    bench.pass(1);
-    bench.act(Zones::publish_summary);
-    assert!(bench.ctx.next_draft().unwrap().contradicts);
+    assert!(draft.is_correction && allotment.claim.is_empty(), "its zone holds none of the slots");
+    assert!(publish(&mut fixture).is_none(), "the override is published only once");
+    fixture.advance(1);
+    fixture.with_zones(Zones::publish_summary);
+    assert!(fixture.ctx.next_draft().unwrap().is_correction);
 }
 
 #[test]
-fn a_leader_names_the_leader_of_a_zone_that_it_never_heard_as_gone() {
-    let mut bench = Bench::new(&[]);
-    bench.begin_to_lead();
-    bench.pass(35);
-    assert!(bench.tick().is_none_or(|summary| summary.gone.is_empty()));
-    assert!(bench.zones.counts(REMOTE));
-    bench.pass(10);
-    assert_eq!(bench.tick().map(|summary| summary.gone), Some(vec![REMOTE]));
-    assert!(!bench.zones.counts(REMOTE));
-    let events = std::iter::from_fn(|| bench.ctx.poll_output());
+fn a_leader_reports_a_remote_leader_it_has_never_seen_as_gone() {
+    let mut fixture = Fixture::new(&[]);
+    fixture.become_leader();
+    fixture.advance(35);
+    assert!(fixture.tick().is_none_or(|summary| summary.gone.is_empty()));
+    assert!(fixture.zones.is_recognized(REMOTE));
+    fixture.advance(10);
+    assert_eq!(fixture.tick().map(|summary| summary.gone), Some(vec![REMOTE]));
+    assert!(!fixture.zones.is_recognized(REMOTE));
+    let events = std::iter::from_fn(|| fixture.ctx.poll_output());
     let texts = events.filter_map(|o| if let Output::Notify(event) = o { Some(event.text) } else { None });
     assert!(texts.into_iter().any(|text| text.starts_with("zone there is lost")));
 }
 
 #[test]
-fn slots_without_a_place_are_given_back_and_run_on_until_another_zone_runs_them() {
-    let (patience, again) = (Duration::from_secs(15), Duration::from_secs(75));
-    let taken = |unplaced, given_back| Taken { epoch: 1, score: 0, unplaced, given_back };
-    let begin = BEGIN.mono;
-    let look = |seconds, facts: &[Fact]| {
-        judge(begin + Duration::from_secs(seconds), Reconcile::default(), (patience, again), facts)
+fn unplaced_slots_are_released_and_keep_running_until_another_zone_runs_them() {
+    let (placement_timeout, retry_after) = (Duration::from_secs(15), Duration::from_secs(75));
+    let taken = |unplaced, given_back| HeldSlots {
+        epoch: 1,
+        score: 0,
+        unplaced_since: unplaced,
+        is_releasing: given_back,
     };
-    let unplaced = Fact::Taken(taken(Some(begin), false));
-    assert_eq!(look(14, &[unplaced]), Verdict::Taken(taken(Some(begin), false), Stage::NONE));
-    let unplaced = Fact::Taken(taken(Some(begin), false));
-    assert_eq!(look(15, &[unplaced]), Verdict::GivenUp);
-    // Its node is drained.
+    let start = START_TIME.mono;
+    let decide_at = |seconds, facts: &[SlotFact]| {
+        decide_slots(
+            start + Duration::from_secs(seconds),
+            Reconcile::default(),
+            (placement_timeout, retry_after),
+            facts,
+        )
+    };
+    let unplaced = SlotFact::Held(taken(Some(start), false));
+    assert_eq!(decide_at(14, &[unplaced]), SlotDecision::Held(taken(Some(start), false), Stage::NONE));
+    let unplaced = SlotFact::Held(taken(Some(start), false));
+    assert_eq!(decide_at(15, &[unplaced]), SlotDecision::Released);
+    // The node that holds the slot is drained.
     let stage = Stage { phase: Phase::Running, ..Stage::NONE };
     let holding =
         Holding { holder: NodeId([7; 32]), epoch: 1, phase: Phase::Running, score: 0, yields: true };
     let leaves = |seconds| {
-        let taken = Fact::Taken(taken(Some(begin), seconds > 15));
-        look(seconds, &[taken, Fact::Claimed(holding, stage)])
+        let taken = SlotFact::Held(taken(Some(start), seconds > 15));
+        decide_at(seconds, &[taken, SlotFact::Claimed(holding, stage)])
     };
-    assert_eq!(leaves(15), Verdict::Taken(taken(Some(begin), true), stage));
-    let later = begin + again;
-    assert_eq!(leaves(75), Verdict::Taken(taken(Some(later), false), stage), "no other zone took them");
+    assert_eq!(leaves(15), SlotDecision::Held(taken(Some(start), true), stage));
+    let later = start + retry_after;
+    assert_eq!(leaves(75), SlotDecision::Held(taken(Some(later), false), stage), "no other zone took them");
 }
 
 #[test]
-fn a_new_leader_takes_over_what_the_one_before_held() {
+fn a_new_leader_takes_over_the_previous_leaders_slots() {
     let (name, before) = (workload(), NodeId([7; 32]));
-    let mut bench = Bench::new(&[before]);
-    bench.specify(&name, 4, None);
-    bench.lead(REMOTE, "there", 1, &[]);
-    bench.lead(before, "here", 1, &[]);
-    bench.allot(&name, before, 1..3, 5);
-    bench.members.0.remove(&before);
-    bench.tick();
-    // The dead leader may lead another part of the zone, as far as is known yet.
-    bench.pass(60);
-    bench.review();
-    let names = bench.act(Zones::review_leadership);
+    let mut fixture = Fixture::new(&[before]);
+    fixture.submit_workload(&name, 4, None);
+    fixture.announce_leader(REMOTE, "there", 1, &[]);
+    fixture.announce_leader(before, "here", 1, &[]);
+    fixture.assign_slots(&name, before, 1..3, 5);
+    fixture.members.0.remove(&before);
+    fixture.tick();
+    // At first, the dead leader cannot be distinguished from one that leads another part of the zone.
+    fixture.advance(60);
+    fixture.review();
+    let names = fixture.with_zones(Zones::review_leadership);
     assert_eq!(names, Some(vec![name.clone()]));
     let slots = SlotRange { start: 1, end: 3 };
-    let holding = Holding { holder: bench.ctx.me, epoch: 5, phase: Phase::Running, score: 0, yields: false };
+    let holding =
+        Holding { holder: fixture.ctx.me, epoch: 5, phase: Phase::Running, score: 0, yields: false };
     let stage = Stage { phase: Phase::Running, ..Stage::NONE };
-    let claimed = || vec![Claimed { slots, holding, stage, is_absent: false }];
-    bench.act(|zones, _, view| zones.take_over(view, &name, claimed()));
-    let review = bench.act(|zones, ctx, view| zones.review_slots(ctx, view, &name, (claimed(), false)));
-    bench.act(|zones, ctx, view| zones.publish_allotment(ctx, view, &name, review));
-    let allotment = Allotment::decode(&bench.ctx.next_draft().unwrap().body).unwrap();
+    let claimed = || vec![ClaimedSlots { slots, holding, stage, is_absent: false }];
+    fixture.with_zones(|zones, _, view| zones.take_over(view, &name, claimed()));
+    let review =
+        fixture.with_zones(|zones, ctx, view| zones.review_slots(ctx, view, &name, (claimed(), false)));
+    fixture.with_zones(|zones, ctx, view| zones.publish_assignment(ctx, view, &name, review));
+    let allotment = Allotment::decode(&fixture.ctx.next_draft().unwrap().body).unwrap();
     assert_eq!(allotment.claim.ranges.iter().map(|r| (r.slots, r.epoch)).collect::<Vec<_>>(), [(slots, 5)]);
 }
 
 #[test]
-fn a_gateway_whose_clone_held_office_later_takes_the_time_as_its_generation() {
-    let mut bench = Bench::new(&[]);
-    bench.lead(REMOTE, "there", 1, &[]);
-    let before = bench.tick().unwrap().generation;
-    bench.pass(60);
-    let (me, now, timing) = (bench.ctx.me, bench.ctx.now.mono, Timing::default());
+fn a_gateway_with_a_newer_clone_uses_the_current_time_as_its_generation() {
+    let mut fixture = Fixture::new(&[]);
+    fixture.announce_leader(REMOTE, "there", 1, &[]);
+    let before = fixture.tick().unwrap().generation;
+    fixture.advance(60);
+    let (me, now, timing) = (fixture.ctx.me, fixture.ctx.now.mono, Timing::default());
     let config = MembershipConfig { me: REMOTE, generation: 1, seed: [1; 32], timing };
     let mut other = Membership::new(config, now);
     other.set_known_generation(me, before + 30_000);
-    bench.zones.on_link(now, REMOTE);
-    bench.zones.drain_membership(&mut bench.ctx);
-    while let Some(output) = bench.ctx.poll_output() {
+    fixture.zones.on_link(now, REMOTE);
+    fixture.zones.drain_membership(&mut fixture.ctx);
+    while let Some(output) = fixture.ctx.poll_output() {
         if let Output::Datagram { bytes, .. } = output
             && let Ok(Message::Between(bytes)) = Message::decode(&bytes)
         {
@@ -346,9 +367,9 @@ fn a_gateway_whose_clone_held_office_later_takes_the_time_as_its_generation() {
     }
     while let Some(output) = other.poll_output() {
         if let membership::Output::Send { bytes, .. } = output {
-            bench.zones.on_datagram(now, REMOTE, &bytes);
+            fixture.zones.on_datagram(now, REMOTE, &bytes);
         }
     }
-    bench.zones.drain_membership(&mut bench.ctx);
-    assert_eq!(bench.tick().unwrap().generation, bench.ctx.wall().0);
+    fixture.zones.drain_membership(&mut fixture.ctx);
+    assert_eq!(fixture.tick().unwrap().generation, fixture.ctx.wall().0);
 }

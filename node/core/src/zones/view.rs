@@ -1,4 +1,4 @@
-//! What zones ask of the rest of the node. They read it, and change nothing of it.
+//! The read-only node state that the zone logic depends on.
 
 use crate::catalogue::Catalogue;
 use crate::node_info::NodeInfo;
@@ -6,29 +6,30 @@ use orbweave_model::NodeId;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The rest of the node at this moment.
+/// A read-only view of the node's current state.
 pub(crate) struct View<'a> {
-    /// This node, with the name of its zone.
+    /// This node's description, including the name of its zone.
     pub info: &'a NodeInfo,
     /// All nodes of this zone.
     pub nodes: &'a BTreeMap<NodeId, Arc<NodeInfo>>,
     pub catalogue: &'a Catalogue,
     /// Whether this node is on scheduled links.
     pub is_scheduled: bool,
-    /// Whether this node knows its zone well enough to speak for it.
+    /// Whether this node's view of its zone is complete enough for it to be a gateway.
     pub may_be_gateway: bool,
-    pub others: &'a dyn Others,
+    pub peers: &'a dyn ZonePeers,
 }
 
-/// Members of this zone, and links to other zones.
-pub(crate) trait Others {
-    /// The members that are alive, this node too.
+/// Provides information about this zone's members and about links to other zones.
+pub(crate) trait ZonePeers {
+    /// Returns the live members, including this node.
     fn alive(&self) -> Box<dyn Iterator<Item = NodeId> + '_>;
     fn is_alive(&self, node: NodeId) -> bool;
-    /// The number of a member's current life.
+    /// Returns the generation of a member's current incarnation.
     fn generation_of(&self, node: NodeId) -> Option<u64>;
-    /// Whether this node doubts that it sees others as they are.
+    /// Returns whether this node is in self-doubt: it has lost contact with most of its zone, and distrusts
+    /// its own view.
     fn in_self_doubt(&self) -> bool;
-    /// Whether a peer of another zone is linked.
+    /// Returns whether this node has a link to a peer in another zone.
     fn has_remote_link(&self) -> bool;
 }

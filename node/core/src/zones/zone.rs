@@ -1,4 +1,4 @@
-//! What became of each zone, for people.
+//! Zone states, and their reporting to operators.
 
 use super::{Gateway, Zones};
 use crate::claim::ClaimRange;
@@ -8,73 +8,75 @@ use orbweave_model::NodeId;
 use orbweave_scheduler::rivals::Phase;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Gateways that a zone has.
+/// Maximum number of regular gateways per zone.
 pub const GATEWAYS: usize = 3;
 
-/// What a zone is to this node. Where its leaders differ, the last of these holds.
+/// The state of a zone as seen by this node. If a zone's leaders imply different states, the greatest
+/// applies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ZoneState {
-    /// Nobody of it was heard for so long that others take over what it held.
+    /// The zone has been unreachable for so long that other zones take over its slots.
     Lost,
-    /// Somebody speaks for it.
+    /// The zone is reachable and has a leader.
     Alive,
-    /// It fell into parts that do not hear one another, and hear others.
+    /// The zone is partitioned into parts that can reach other zones, but not each other.
     Split,
 }
 
 /// A zone as this node sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ZoneReport {
-    /// Its name.
+    /// The zone's name.
     pub name: String,
-    /// Whether it is this node's own.
+    /// Whether this is the local node's zone.
     pub own: bool,
-    /// What it is.
+    /// The zone's state.
     pub state: ZoneState,
-    /// Who speaks for it: one node, or one a part.
+    /// The zone's leader, or one leader per part if it is split.
     pub leaders: Vec<NodeId>,
-    /// Its gateways, the leaders among them.
+    /// The zone's gateways, including its leaders.
     pub gateways: Vec<NodeId>,
-    /// Nodes in it, by its own word.
+    /// Number of nodes in the zone, as reported by the zone itself.
     pub members: u32,
-    /// Slots that are allotted to it.
+    /// Number of slots assigned to the zone.
     pub replicas: u32,
-    /// Those of them that run.
+    /// Number of assigned slots that are running.
     pub running: u32,
 }
 
 impl Zones {
-    /// What each known zone is, this node's own among them.
+    /// Returns the state of each known zone, including this node's own.
     fn current_states<'a>(&'a self, own: &'a str) -> BTreeMap<&'a str, ZoneState> {
         let mut states = BTreeMap::from([(own, None)]);
         for (node, gateway) in &self.gateways {
             let state = states.entry(gateway.summary.zone.as_str()).or_default();
-            if gateway.leads() {
-                *state = (*state).max(Some(self.state_by(own, *node, gateway)));
+            if gateway.is_leader() {
+                *state = (*state).max(Some(self.state_from_leader(own, *node, gateway)));
             }
         }
         states.into_iter().map(|(zone, state)| (zone, state.unwrap_or(ZoneState::Alive))).collect()
     }
 
-    /// What a zone is by one of its leaders; of several the greatest holds.
-    fn state_by(&self, own: &str, leader: NodeId, gateway: &Gateway) -> ZoneState {
-        if !self.counts(leader) && gateway.summary.zone != own {
+    /// Returns the state of a zone as implied by one of its leaders. With several leaders, the greatest state
+    /// applies.
+    fn state_from_leader(&self, own: &str, leader: NodeId, gateway: &Gateway) -> ZoneState {
+        if !self.is_recognized(leader) && gateway.summary.zone != own {
             ZoneState::Lost
-        } else if self.counts(leader) && !gateway.summary.apart.is_empty() {
+        } else if self.is_recognized(leader) && !gateway.summary.apart.is_empty() {
             ZoneState::Split
         } else {
             ZoneState::Alive
         }
     }
 
-    /// The gateways of zones of which nobody is heard.
+    /// Returns the gateways of all lost zones.
     pub(super) fn gateways_of_lost_zones(&self, own: &str) -> BTreeSet<NodeId> {
         let states = self.current_states(own);
         let is_lost = |gateway: &Gateway| states.get(&*gateway.summary.zone) == Some(&ZoneState::Lost);
         self.gateways.iter().filter(|(_, g)| is_lost(g)).map(|(node, _)| *node).collect()
     }
 
-    /// Tells people what became of zones.
+    /// Updates the stored zone states, and emits an event for each change.
     pub(super) fn report_states(&mut self, ctx: &mut Context, own: &str) {
         let states = self.current_states(own);
         let is_known = |(zone, state): (&&str, &ZoneState)| self.states.get(*zone) == Some(state);
@@ -85,25 +87,29 @@ impl Zones {
             states.into_iter().map(|(zone, state)| (zone.to_owned(), state)).collect();
         let before = std::mem::replace(&mut self.states, states.clone());
         for (name, state) in states {
-            let was = before.get(&name).copied();
-            if was == Some(state) || (was.is_none() && name == own && state == ZoneState::Alive) {
+            let previous_state = before.get(&name).copied();
+            if previous_state == Some(state)
+                || (previous_state.is_none() && name == own && state == ZoneState::Alive)
+            {
                 continue;
             }
             ctx.notify(match state {
-                ZoneState::Alive => Event::new(EventKind::ZoneUp, format!("zone {name} is heard")),
+                ZoneState::Alive => Event::new(EventKind::ZoneUp, format!("zone {name} is reachable")),
                 ZoneState::Split => Event::new(EventKind::ZoneSplit, format!("zone {name} is split"))
-                    .because("parts of it hear one another by other zones alone"),
+                    .because("its parts can reach each other only through other zones"),
                 ZoneState::Lost => Event::new(
                     EventKind::ZoneLost,
-                    format!("zone {name} is lost: others take over its slots"),
+                    format!("zone {name} is lost: other zones take over its slots"),
                 )
-                .because("no gateway of it was heard for too long"),
+                .because("all of its gateways have been unreachable for too long"),
             });
         }
     }
 
-    /// Every zone that is known, its own first, the others by their names. While there is no other zone, all
-    /// that counts is what `claimed` says of this one, which has so many members `alive`.
+    /// Returns a report for every known zone: this node's zone first, then the others by name.
+    ///
+    /// `alive` is the number of live members of this zone. In a single-zone mesh, the replica counts come
+    /// from `claimed`.
     pub fn reports(&self, own: &str, alive: usize, claimed: &[&ClaimRange]) -> Vec<ZoneReport> {
         let states = self.current_states(own).into_iter();
         let mut reports: Vec<ZoneReport> = states
@@ -120,24 +126,24 @@ impl Zones {
     }
 
     fn report(&self, name: &str, state: ZoneState, claimed: &[&ClaimRange]) -> ZoneReport {
-        let of = || self.gateways.iter().filter(|(_, gateway)| gateway.summary.zone == name);
-        let gateways = of().filter(|(_, gateway)| gateway.is_in_office());
-        // A lost zone is reported by its last summaries.
-        let speaks = |node: &NodeId| state == ZoneState::Lost || self.counts(*node);
-        let leaders = of().filter(|(node, gateway)| gateway.leads() && speaks(node));
+        let zone_gateways = || self.gateways.iter().filter(|(_, gateway)| gateway.summary.zone == name);
+        let gateways = zone_gateways().filter(|(_, gateway)| gateway.is_active());
+        // A lost zone is reported from its last summaries.
+        let is_reported = |node: &NodeId| state == ZoneState::Lost || self.is_recognized(*node);
+        let leaders = zone_gateways().filter(|(node, gateway)| gateway.is_leader() && is_reported(node));
         let members =
             leaders.clone().map(|(_, gateway)| gateway.summary.members).fold(0, u32::saturating_add);
         let leaders: Vec<NodeId> = leaders.map(|(node, _)| *node).collect();
-        let allotted = self.allotments.values().flat_map(|all| {
+        let assigned = self.assignment_records.values().flat_map(|all| {
             leaders.iter().filter_map(|leader| all.get(leader)).flat_map(|a| &a.claim.ranges)
         });
-        let claimed = claimed.iter().copied().filter(|_| !self.many);
+        let claimed = claimed.iter().copied().filter(|_| !self.is_multi_zone);
         let count = |(held, running): (u32, u32), range: &ClaimRange| {
             let slots = range.slots.end - range.slots.start;
             let runs = range.phase == Phase::Running && state != ZoneState::Lost;
             (held.saturating_add(slots), running.saturating_add(if runs { slots } else { 0 }))
         };
-        let (replicas, running) = allotted.chain(claimed).fold((0, 0), count);
+        let (replicas, running) = assigned.chain(claimed).fold((0, 0), count);
         ZoneReport {
             own: false,
             state,

@@ -1,8 +1,10 @@
-//! The bytes of every wire type of the core, pinned. A change here is a change of the
-//! protocol: nodes of the version before must still read it. `UPDATE_GOLDEN=1` writes
-//! the files anew. Each body is also read with a key that only a newer version knows.
+//! Golden tests that pin the encoding of every wire type in the core.
+//!
+//! A change here is a protocol change: nodes of the previous version must still be able to decode the result.
+//! `UPDATE_GOLDEN=1` regenerates the files. Each body is also decoded with an extra key, as a newer version
+//! might add.
 
-mod letters;
+mod jobs_and_slot_stores;
 mod messages;
 mod registers;
 mod uses;
@@ -35,7 +37,7 @@ use orbweave_state::membership::LOAD_BYTES_MAX;
 use orbweave_trust::{Authority, Certificate, Genesis, Grant, Roles, SecretKey, Strict};
 use std::sync::Arc;
 
-const HAVE: Resources = Resources {
+const RESOURCES: Resources = Resources {
     cpu_milli: 1_500,
     memory_bytes: 64 << 20,
     instances: 3,
@@ -43,12 +45,12 @@ const HAVE: Resources = Resources {
     power_milliwatt: None,
 };
 
-const PLACE: Coordinate = Coordinate { position: [-4_000, 2_000, 5], height: 300, error_milli: 60 };
+const COORDINATE: Coordinate = Coordinate { position: [-4_000, 2_000, 5], height: 300, error_milli: 60 };
 
-/// Adds a key to the map that begins at `at` and ends with the bytes.
-fn newer(bytes: &[u8], at: usize) -> Vec<u8> {
+/// Appends an unknown key to the CBOR map that starts at offset `at` and extends to the end of `bytes`.
+fn with_unknown_key(bytes: &[u8], at: usize) -> Vec<u8> {
     let mut newer = bytes.to_vec();
-    assert!((0xa0..0xb6).contains(&newer[at]), "a small map: {:x}", newer[at]);
+    assert!((0xa0..0xb6).contains(&newer[at]), "expected a small CBOR map: {:x}", newer[at]);
     newer[at] += 1;
     minicbor::Encoder::new(&mut newer).u8(99).unwrap().str("of a later version").unwrap();
     newer
@@ -68,9 +70,9 @@ fn offer() -> Offer {
 }
 
 #[test]
-fn datagrams_are_as_they_always_were() {
-    let answer = |verdict| Answer { id: 7, verdict, free: HAVE, held: 1, load: 2 };
-    let every = [
+fn datagrams_keep_their_encoding() {
+    let answer = |verdict| Answer { id: 7, verdict, free: RESOURCES, held: 1, load: 2 };
+    let cases = [
         ("message-membership", Message::Membership(&[1, 2, 3])),
         ("message-between", Message::Between(&[1, 2, 3])),
         ("message-offer", Message::Offer(offer())),
@@ -104,30 +106,33 @@ fn datagrams_are_as_they_always_were() {
         ("message-rumour", Message::Rumour(&[0, 2, 1, 2, 3, 4, 5, 6])),
         ("message-ask", Message::Ask(&[0, 2, 1, 2, 3, 4, 5, 6])),
         ("message-lease-request", Message::LeaseRequest(lease_request())),
-        ("message-lease-answer", Message::LeaseAnswer(lease_answer(None))),
-        ("message-lease-lent", Message::LeaseAnswer(LeaseAnswer { ballot: Some(7), ..lease_answer(None) })),
+        ("message-lease-answer", Message::LeaseAnswer(lease_response(None))),
+        ("message-lease-lent", Message::LeaseAnswer(LeaseAnswer { ballot: Some(7), ..lease_response(None) })),
         (
             "message-lease-followed",
             Message::LeaseAnswer(LeaseAnswer {
                 ballot: Some(7),
                 change: Some(change()),
-                ..lease_answer(None)
+                ..lease_response(None)
             }),
         ),
         (
             "message-lease-refused",
-            Message::LeaseAnswer(lease_answer(Some(Refusal { highest: 8, wait_ms: 9_000 }))),
+            Message::LeaseAnswer(lease_response(Some(Refusal { highest: 8, wait_ms: 9_000 }))),
         ),
     ];
-    for (name, message) in every {
+    for (name, message) in cases {
         let golden = pinned!(name, &message.encode());
         assert_eq!(Message::decode(&golden), Ok(message.clone()));
         let is_map = matches!(message, Message::LeaseRequest(_) | Message::LeaseAnswer(_));
         if is_map || matches!(message, Message::Offer(_) | Message::Answer(_)) {
-            assert_eq!(Message::decode(&newer(&golden, 3)), Ok(message));
+            assert_eq!(Message::decode(&with_unknown_key(&golden, 3)), Ok(message));
         }
     }
-    assert!(Message::decode(&[0x82, 0x18, 99, 0xa0]).is_err(), "a kind of a newer version is refused");
+    assert!(
+        Message::decode(&[0x82, 0x18, 99, 0xa0]).is_err(),
+        "a message kind from a newer version is rejected"
+    );
 }
 
 fn lease_request() -> LeaseRequest {
@@ -139,58 +144,58 @@ fn change() -> Change {
     Exclusive { voters: Vec::new(), lease_ms: 5_000, next: None }.followed_by(Vec::new()).change()
 }
 
-fn lease_answer(refused: Option<Refusal>) -> LeaseAnswer {
+fn lease_response(refused: Option<Refusal>) -> LeaseAnswer {
     let LeaseRequest { workload, slot, round, .. } = lease_request();
     LeaseAnswer { workload, slot, round, refused, ballot: None, change: None }
 }
 
 #[test]
-fn votes_are_as_they_always_were() {
+fn votes_keep_their_encoding() {
     let vote = Vote { slot: 2, ballot: 7, holder: NodeId([4; 32]) };
     let votes = Votes { votes: vec![vote, Vote { slot: 5, ..vote }], ..Votes::default() };
     let golden = pinned!("votes", &votes.encode());
-    for bytes in [golden.clone(), newer(&golden, 0)] {
+    for bytes in [golden.clone(), with_unknown_key(&golden, 0)] {
         assert_eq!(Votes::decode(&bytes), Ok(votes.clone()));
     }
     let first = Exclusive { voters: vec![NodeId([4; 32])], lease_ms: 5_000, next: None };
     let next = first.followed_by(vec![NodeId([5; 32])]).next.unwrap();
     let sealed = Votes { change: Some(next.change), seals: Some(vec![next]), ..votes };
     let golden = pinned!("votes-sealed", &sealed.encode());
-    for bytes in [golden.clone(), newer(&golden, 0)] {
+    for bytes in [golden.clone(), with_unknown_key(&golden, 0)] {
         assert_eq!(Votes::decode(&bytes), Ok(sealed.clone()));
     }
 }
 
 #[test]
-fn the_load_is_as_it_always_was() {
-    let load = Load { free: HAVE, slots: 4, coordinate: None };
-    let placed = Load { coordinate: Some(PLACE), ..load };
+fn load_keeps_its_encoding() {
+    let load = Load { free: RESOURCES, slots: 4, coordinate: None };
+    let placed = Load { coordinate: Some(COORDINATE), ..load };
     for (name, load) in [("load", load), ("load-placed", placed)] {
         let golden = pinned!(name, &encode(&load));
-        for bytes in [golden.clone(), newer(&golden, 0)] {
+        for bytes in [golden.clone(), with_unknown_key(&golden, 0)] {
             assert_eq!(decode_open("a load", &bytes, 1_000), Ok(load));
         }
     }
 }
 
 #[test]
-fn the_longest_load_can_ride_on_a_heartbeat() {
-    let most = u32::MAX;
+fn the_largest_load_fits_in_a_heartbeat() {
+    let max = u32::MAX;
     let free = Resources {
-        cpu_milli: most,
+        cpu_milli: max,
         memory_bytes: u64::MAX,
-        instances: most,
-        accelerator_milli: most,
-        power_milliwatt: Some(most),
+        instances: max,
+        accelerator_milli: max,
+        power_milliwatt: Some(max),
     };
-    // No honest node is farther from the middle of the map.
+    // No honest node has a coordinate farther from the origin.
     let far = Coordinate { position: [-60_000; 3], height: 60_000, error_milli: 1_000 };
-    let load = Load { free, slots: most, coordinate: Some(far) };
+    let load = Load { free, slots: max, coordinate: Some(far) };
     assert!(encode(&load).len() <= LOAD_BYTES_MAX);
 }
 
 #[test]
-fn the_claim_is_as_it_always_was() {
+fn claims_keep_their_encoding() {
     let ranges = [
         ClaimRange::one(0, 1, Phase::Running, 10, Some(2)),
         ClaimRange::one(1, 1, Phase::Running, 10, Some(2)),
@@ -202,20 +207,20 @@ fn the_claim_is_as_it_always_was() {
     for (name, ranges) in [("claim", ranges), ("claim-rolling", rolling)] {
         let claim = Claim::of(ranges.into_iter());
         let golden = pinned!(name, &claim.encode());
-        for bytes in [golden.clone(), newer(&golden, 0)] {
+        for bytes in [golden.clone(), with_unknown_key(&golden, 0)] {
             assert_eq!(Claim::decode(&bytes), Ok(claim.clone()));
         }
     }
 }
 
 #[test]
-fn the_node_record_is_as_it_always_was() {
+fn node_records_keep_their_encoding() {
     let info = NodeInfo {
         generation: 3,
         addresses: vec!["192.0.2.7:8081".into(), "[2001:db8::7]:8081".into()],
         zone: "north".into(),
         labels: ["tier=edge".parse().unwrap()].into_iter().collect(),
-        capacity: HAVE,
+        capacity: RESOURCES,
         certificate: vec![1, 2, 3].into(),
         version: "0.1.0".into(),
         plan: None,
@@ -225,40 +230,40 @@ fn the_node_record_is_as_it_always_was() {
         left: None,
     };
     let denying = NodeInfo {
-        capacity: Resources { accelerator_milli: 2_000, ..HAVE },
+        capacity: Resources { accelerator_milli: 2_000, ..RESOURCES },
         denies: Some(vec!["wasi:sockets".into()]),
         ..info.clone()
     };
     let on_a_budget =
-        NodeInfo { capacity: Resources { power_milliwatt: Some(20_000), ..HAVE }, ..info.clone() };
-    let placed = NodeInfo { coordinate: Some(PLACE), ..info.clone() };
+        NodeInfo { capacity: Resources { power_milliwatt: Some(20_000), ..RESOURCES }, ..info.clone() };
+    let placed = NodeInfo { coordinate: Some(COORDINATE), ..info.clone() };
     let gone = NodeInfo { left: Some(true), ..info.clone() };
-    let life = Some(Life { number: 7, began: Wall(1_800_000_000_000) });
-    let every = [
+    let incarnation = Some(Life { number: 7, began: Wall(1_800_000_000_000) });
+    let cases = [
         ("node-info", info.clone(), None),
         ("node-info-denying", denying, None),
         ("node-info-power", on_a_budget, None),
         ("node-info-placed", placed, None),
         ("node-info-left", gone, None),
-        ("node-info-life", info, life),
+        ("node-info-life", info, incarnation),
     ];
-    for (name, info, life) in every {
-        let golden = pinned!(name, &info.encode_with(life));
-        for bytes in [golden.clone(), newer(&golden, 0)] {
+    for (name, info, incarnation) in cases {
+        let golden = pinned!(name, &info.encode_with(incarnation));
+        for bytes in [golden.clone(), with_unknown_key(&golden, 0)] {
             assert_eq!(NodeInfo::decode(&bytes), Ok(info.clone()));
-            assert_eq!(Life::decode(&bytes), Ok(life));
+            assert_eq!(Life::decode(&bytes), Ok(incarnation));
         }
     }
 }
 
 #[test]
-fn the_contact_plan_is_as_it_always_was() {
+fn contact_plans_keep_their_encoding() {
     let info = |plan| NodeInfo {
         generation: 3,
         addresses: Vec::new(),
         zone: "north".into(),
         labels: Default::default(),
-        capacity: HAVE,
+        capacity: RESOURCES,
         certificate: vec![1, 2, 3].into(),
         version: "0.1.0".into(),
         plan: Some(plan),
@@ -298,14 +303,14 @@ fn the_contact_plan_is_as_it_always_was() {
     ];
     for (name, plan) in plans {
         let golden = pinned!(name, &info(plan.clone()).encode());
-        for bytes in [golden.clone(), newer(&golden, 0)] {
+        for bytes in [golden.clone(), with_unknown_key(&golden, 0)] {
             assert_eq!(NodeInfo::decode(&bytes), Ok(info(plan.clone())));
         }
     }
 }
 
 #[test]
-fn a_contact_plan_out_of_its_bounds_is_refused() {
+fn an_out_of_range_contact_plan_is_rejected() {
     let slot = WalkerSlot {
         star: false,
         inclination_microdeg: 53_000_000,
@@ -354,12 +359,12 @@ fn a_contact_plan_out_of_its_bounds_is_refused() {
 }
 
 #[test]
-fn what_zones_say_of_themselves_is_as_it_always_was() {
+fn zone_summaries_and_assignments_keep_their_encoding() {
     let room = Room {
         labels: ["tier=edge".parse().unwrap()].into_iter().collect(),
         nodes: 3,
-        most: HAVE,
-        total: Resources { cpu_milli: 4_000, ..HAVE },
+        most: RESOURCES,
+        total: Resources { cpu_milli: 4_000, ..RESOURCES },
     };
     let leader = Summary {
         zone: "north".into(),
@@ -382,15 +387,15 @@ fn what_zones_say_of_themselves_is_as_it_always_was() {
         ..leader.clone()
     };
     let retired = Summary { office: Office::None, ..gateway.clone() };
-    let in_a_life = Summary { life: Some(3), ..leader.clone() };
+    let with_incarnation = Summary { life: Some(3), ..leader.clone() };
     for (name, summary) in [
         ("summary-leader", leader.clone()),
         ("summary-gateway", gateway),
         ("summary-retired", retired),
-        ("summary-in-a-life", in_a_life),
+        ("summary-in-a-life", with_incarnation),
     ] {
         let golden = pinned!(name, &summary.encode());
-        for bytes in [golden.clone(), newer(&golden, 0)] {
+        for bytes in [golden.clone(), with_unknown_key(&golden, 0)] {
             assert_eq!(Summary::decode(&bytes), Ok(summary.clone()));
         }
     }
@@ -400,13 +405,13 @@ fn what_zones_say_of_themselves_is_as_it_always_was() {
     let allotment = Allotment { zone: "north".into(), claim, yields: Slots::range(1, 2) };
     assert!(allotment.keeps(0) && !allotment.keeps(1) && !allotment.keeps(2));
     let golden = pinned!("allotment", &allotment.encode());
-    for bytes in [golden.clone(), newer(&golden, 0)] {
+    for bytes in [golden.clone(), with_unknown_key(&golden, 0)] {
         assert_eq!(Allotment::decode(&bytes), Ok(allotment.clone()));
     }
 }
 
 #[test]
-fn what_a_zone_says_out_of_its_bounds_is_refused() {
+fn invalid_zone_summaries_and_assignments_are_rejected() {
     let summary = Summary {
         zone: "north".into(),
         office: Office::Gateway,
@@ -447,18 +452,18 @@ fn what_a_zone_says_out_of_its_bounds_is_refused() {
 }
 
 #[test]
-fn what_is_said_of_a_node_is_as_it_always_was() {
+fn cordon_records_keep_their_encoding() {
     for (name, service) in [("cordon-open", Service::Open), ("cordon-drained", Service::Drained)] {
         let cordon = Cordon { generation: 3, service };
         let golden = pinned!(name, &cordon.encode());
-        for bytes in [golden.clone(), newer(&golden, 0)] {
+        for bytes in [golden.clone(), with_unknown_key(&golden, 0)] {
             assert_eq!(Cordon::decode(&bytes), Ok(cordon));
         }
     }
 }
 
 #[test]
-fn the_quota_is_as_it_always_was() {
+fn quotas_keep_their_encoding() {
     let few = Bounds {
         cpu_milli: Some(2_000),
         memory_bytes: Some(1 << 32),
@@ -468,13 +473,13 @@ fn the_quota_is_as_it_always_was() {
     for (name, bounds) in [("quota", few), ("quota-none", Bounds::default())] {
         let quota = Quota { generation: 3, bounds };
         let golden = pinned!(name, &quota.encode());
-        for bytes in [golden.clone(), newer(&golden, 0)] {
+        for bytes in [golden.clone(), with_unknown_key(&golden, 0)] {
             assert_eq!(Quota::decode(&bytes), Ok(quota));
         }
     }
 }
 
-/// A mesh of one node.
+/// Returns the configuration for a single-node mesh.
 fn config() -> NodeConfig {
     let key = |seed| SecretKey::from_bytes([seed; 32]);
     let (root, admission, node) = (key(1), key(2), key(3));
@@ -501,7 +506,7 @@ fn config() -> NodeConfig {
         seed: [0; 32],
         zone: "zone".into(),
         labels: Default::default(),
-        capacity: HAVE,
+        capacity: RESOURCES,
         addresses: Vec::new(),
         denies: Vec::new(),
         plan: None,
@@ -513,7 +518,7 @@ fn config() -> NodeConfig {
     }
 }
 
-/// What a node writes down first: of itself, and of releases.
+/// Returns the first data that a node persists: its own entry and its release entries.
 fn first_writes(node: &mut Node) -> (Vec<u8>, Vec<Vec<u8>>) {
     while let Some(output) = node.poll_output() {
         let Output::Persist { writes, .. } = output else { continue };
@@ -525,42 +530,43 @@ fn first_writes(node: &mut Node) -> (Vec<u8>, Vec<Vec<u8>>) {
             Write::PutRelease { value, .. } => Some(value),
             _ => None,
         });
-        return (own.expect("a node that starts writes down that it did"), releases.collect());
+        return (own.expect("a node persists its own entry on start"), releases.collect());
     }
-    panic!("a node that starts writes down that it did");
+    panic!("a node persists its own entry on start");
 }
 
-/// A node that does not name its lives, as in the first release.
+/// Returns the configuration of a node that does not record its incarnations, as in the first release.
 #[expect(deprecated, reason = "it writes the stored formats that have no incarnation")]
-fn previous() -> NodeConfig {
+fn previous_version_config() -> NodeConfig {
     NodeConfig { speaks: WireVersion::Previous, ..config() }
 }
 
 const NOW: Now = Now { mono: Mono(0), wall: Wall(1_800_000_000_000) };
 
 #[test]
-fn what_a_node_writes_down_of_itself_is_as_it_always_was() {
-    let mut node = Node::new(previous(), Restored::default(), NOW).unwrap();
+fn the_persisted_own_entry_keeps_its_encoding() {
+    let mut node = Node::new(previous_version_config(), Restored::default(), NOW).unwrap();
     let golden = pinned!("own-entry", &first_writes(&mut node).0);
-    for own in [golden.clone(), newer(&golden, 0)] {
-        let mut again =
-            Node::new(previous(), Restored { own: Some(own), ..Restored::default() }, NOW).unwrap();
-        let (own, releases) = first_writes(&mut again);
-        assert_eq!(own[..3], [0xa3, 0x00, 0x02], "the next life has the next generation");
+    for own in [golden.clone(), with_unknown_key(&golden, 0)] {
+        let mut restarted =
+            Node::new(previous_version_config(), Restored { own: Some(own), ..Restored::default() }, NOW)
+                .unwrap();
+        let (own, releases) = first_writes(&mut restarted);
+        assert_eq!(own[..3], [0xa3, 0x00, 0x02], "the next incarnation has the next generation");
         assert!(releases.is_empty());
     }
     let first = first_writes(&mut Node::new(config(), Restored::default(), NOW).unwrap()).0;
     let own = Some(pinned!("own-entry-lives", &first));
-    let mut again = Node::new(config(), Restored { own, ..Restored::default() }, NOW).unwrap();
-    assert_eq!(first_writes(&mut again).0[..3], [0xa4, 0x00, 0x02]);
+    let mut restarted = Node::new(config(), Restored { own, ..Restored::default() }, NOW).unwrap();
+    assert_eq!(first_writes(&mut restarted).0[..3], [0xa4, 0x00, 0x02]);
 }
 
 #[test]
-fn a_guard_that_an_earlier_version_wrote_as_a_whole_gets_entries_of_its_own() {
+fn a_legacy_rollback_guard_is_migrated_to_separate_entries() {
     let mut entry = Vec::new();
     minicbor::Encoder::new(&mut entry).array(3).unwrap().bytes(&[7; 32]).unwrap().str("hello").unwrap();
     minicbor::Encoder::new(&mut entry).u8(9).unwrap();
-    let now = first_writes(&mut Node::new(previous(), Restored::default(), NOW).unwrap()).0;
+    let now = first_writes(&mut Node::new(previous_version_config(), Restored::default(), NOW).unwrap()).0;
     let earlier = |guard: &[u8]| {
         let mut own = now.clone();
         own[0] += 1;
@@ -569,7 +575,7 @@ fn a_guard_that_an_earlier_version_wrote_as_a_whole_gets_entries_of_its_own() {
     };
     pinned!("own-entry-guarded", earlier(&[0x80]).own.as_deref().unwrap());
     let guarded = earlier(&[&[0x81][..], &entry].concat());
-    let (own, releases) = first_writes(&mut Node::new(previous(), guarded, NOW).unwrap());
+    let (own, releases) = first_writes(&mut Node::new(previous_version_config(), guarded, NOW).unwrap());
     assert_eq!((own[0], &releases), (0xa3, &vec![pinned!("guarded-release", &entry)]));
     let moved = Restored { own: Some(own), releases, ..Restored::default() };
     assert!(first_writes(&mut Node::new(config(), moved, NOW).unwrap()).1.is_empty());

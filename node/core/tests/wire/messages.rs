@@ -1,7 +1,7 @@
-//! Messages of workloads: what nodes say of them and write down, and what a specification says of topics. The
-//! envelope is pinned beside its code.
+//! Golden tests for workload messages: custody transfers, persisted entries, and the topics in a
+//! specification. The bundle envelope is pinned next to its own code.
 
-use crate::newer;
+use crate::with_unknown_key;
 use orbweave_core::WorkloadSpec;
 use orbweave_core::entry::Entry;
 use orbweave_core::letter::Letter;
@@ -22,10 +22,10 @@ fn share() -> Share {
 }
 
 #[test]
-fn letters_about_messages_are_as_they_always_were() {
+fn custody_messages_keep_their_encoding() {
     let answer = |reply| CustodyMessage::Answer(vec![Answer { ticket: 9, reply }]);
     let (ticket, bundle) = (9, vec![1, 2, 3].into());
-    let every = [
+    let cases = [
         (
             "letter-custody-transfer",
             CustodyMessage::Transfer(Transfer {
@@ -52,14 +52,14 @@ fn letters_about_messages_are_as_they_always_were() {
         ("letter-custody-full", answer(Reply::Full)),
         ("letter-custody-refused", answer(Reply::Refused)),
     ];
-    for (golden, message) in every {
-        let letter = Letter::from(message);
-        assert_eq!(Letter::decode(&pinned!(golden, &letter.encode())), Ok(letter));
+    for (golden, message) in cases {
+        let envelope = Letter::from(message);
+        assert_eq!(Letter::decode(&pinned!(golden, &envelope.encode())), Ok(envelope));
     }
 }
 
 #[test]
-fn what_a_custodian_writes_down_is_as_it_always_was() {
+fn persisted_custody_entries_keep_their_encoding() {
     let custody = Custody {
         message: MESSAGE,
         share: share(),
@@ -71,7 +71,7 @@ fn what_a_custodian_writes_down_is_as_it_always_was() {
     let handed_over = Custody { from: Some(NodeId([7; 32])), ..custody.clone() };
     for (name, custody) in [("custody", &custody), ("custody-handed-over", &handed_over)] {
         let golden = pinned!(name, &encode(custody));
-        for bytes in [golden.clone(), newer(&golden, 0)] {
+        for bytes in [golden.clone(), with_unknown_key(&golden, 0)] {
             assert_eq!(decode_open(name, &bytes, 10_000), Ok(custody.clone()));
         }
     }
@@ -85,7 +85,7 @@ fn what_a_custodian_writes_down_is_as_it_always_was() {
 }
 
 #[test]
-fn topics_stand_behind_what_nodes_of_the_first_release_read() {
+fn topics_are_encoded_after_the_fields_of_the_first_release() {
     let spec = WorkloadSpec::deletion(9);
     let mut options = WorkloadOptions::default();
     assert_eq!(spec.encode_with(&options), spec.encode());
@@ -94,14 +94,14 @@ fn topics_stand_behind_what_nodes_of_the_first_release_read() {
     topics.subscribes = vec!["stock.>".parse().unwrap(), "prices".parse().unwrap()];
     options.topics = Some(topics);
     let golden = pinned!("workload-with-topics", &spec.encode_with(&options));
-    for bytes in [golden.clone(), newer(&golden, 0)] {
+    for bytes in [golden.clone(), with_unknown_key(&golden, 0)] {
         assert_eq!(WorkloadSpec::decode(&bytes), Ok(spec.clone()));
         assert_eq!(WorkloadOptions::decode(&bytes), Ok(options.clone()));
     }
 }
 
 #[test]
-fn what_a_workload_may_use_stands_behind_its_topics() {
+fn capabilities_are_encoded_after_topics() {
     let (spec, mut options) = (WorkloadSpec::deletion(9), WorkloadOptions::default());
     let (mut uses, mut store) = (Uses::default(), StoreUse::default());
     uses.config.insert("region".into(), "eu-central".into());
@@ -112,17 +112,17 @@ fn what_a_workload_may_use_stands_behind_its_topics() {
     uses.stores.insert("sessions".into(), store);
     options.uses = Some(uses.clone());
     let golden = pinned!("workload-with-uses", &spec.encode_with(&options));
-    for bytes in [golden.clone(), newer(&golden, 0)] {
+    for bytes in [golden.clone(), with_unknown_key(&golden, 0)] {
         assert_eq!(WorkloadSpec::decode(&bytes), Ok(spec.clone()));
         assert_eq!(WorkloadOptions::decode(&bytes), Ok(options.clone()));
     }
     uses.http = vec!["a.example".parse().unwrap(); DESTINATIONS_MAX + 1];
     options.uses = Some(uses);
-    assert!(WorkloadOptions::decode(&spec.encode_with(&options)).is_err(), "destinations without end");
+    assert!(WorkloadOptions::decode(&spec.encode_with(&options)).is_err(), "too many destinations");
 }
 
 #[test]
-fn containers_of_objects_stand_behind_the_rest_of_what_a_workload_may_use() {
+fn containers_are_encoded_after_the_other_capabilities() {
     let (spec, mut options) = (WorkloadSpec::deletion(9), WorkloadOptions::default());
     let (mut folder, mut bucket) = (ContainerUse::default(), ContainerUse::default());
     folder.folder = Some("photos".into());
@@ -142,7 +142,7 @@ fn containers_of_objects_stand_behind_the_rest_of_what_a_workload_may_use() {
 }
 
 #[test]
-fn files_stand_behind_the_containers_of_objects() {
+fn files_are_encoded_after_containers() {
     let (spec, mut options) = (WorkloadSpec::deletion(9), WorkloadOptions::default());
     let (mut uses, mut scratch) = (Uses::default(), FileUse::default());
     scratch.bytes_max = Some(64 << 20);
@@ -152,5 +152,5 @@ fn files_stand_behind_the_containers_of_objects() {
     assert_eq!(WorkloadOptions::decode(&golden), Ok(options.clone()));
     uses.files = (0..=FILES_MAX).map(|n| (format!("/{n}"), FileUse::default())).collect();
     options.uses = Some(uses);
-    assert!(WorkloadOptions::decode(&spec.encode_with(&options)).is_err(), "paths without end");
+    assert!(WorkloadOptions::decode(&spec.encode_with(&options)).is_err(), "too many paths");
 }

@@ -1,6 +1,6 @@
-//! What nodes say and write down of stores that replicas share.
+//! Golden tests for the messages and persisted entries of replicated stores.
 
-use crate::newer;
+use crate::with_unknown_key;
 use orbweave_core::entry::{Entry, StoreEntry};
 use orbweave_core::exclusive::Exclusive;
 use orbweave_core::letter::Letter;
@@ -26,7 +26,7 @@ fn entry() -> RegisterEntry {
 }
 
 #[test]
-fn messages_about_registers_are_as_they_always_were() {
+fn register_messages_keep_their_encoding() {
     let place = || Place {
         workload: "shop".parse().unwrap(),
         change: Exclusive { voters: Vec::new(), lease_ms: 5_000, next: None }.change(),
@@ -79,14 +79,14 @@ fn messages_about_registers_are_as_they_always_were() {
             RegisterBody::Forward(place(), ForwardedTask { mark: (5, 7), until: 1, acts: changes }),
         ),
     ] {
-        let letter = Letter::Registers(vec![RegisterMessage { round: 4, body }]);
-        let golden = pinned!(name, &letter.encode());
-        assert_eq!(Letter::decode(&golden), Ok(letter));
+        let envelope = Letter::Registers(vec![RegisterMessage { round: 4, body }]);
+        let golden = pinned!(name, &envelope.encode());
+        assert_eq!(Letter::decode(&golden), Ok(envelope));
     }
 }
 
 #[test]
-fn what_voters_write_down_is_as_it_always_was() {
+fn persisted_voter_entries_keep_their_encoding() {
     for (name, entry) in [
         ("entry-register", StoreEntry::Register(entry())),
         ("entry-promised-ballot", StoreEntry::Promised("shop".parse().unwrap(), BALLOT.0)),
@@ -98,23 +98,23 @@ fn what_voters_write_down_is_as_it_always_was() {
 }
 
 #[test]
-fn what_registers_hold_of_objects_is_as_it_always_was() {
+fn object_entries_keep_their_encoding() {
     let (upload, begun) = (UploadId([7; 16]), Wall(9));
     let current = Some(Version { upload, size: 11, hash: Hash([8; 32]), written: Wall(10) });
     let entry = ObjectEntry { current, uploads: vec![Upload { id: UploadId([6; 16]), begun }] };
     let golden = pinned!("object", &entry.encode().unwrap());
-    for bytes in [golden.clone(), newer(&golden, 0)] {
+    for bytes in [golden.clone(), with_unknown_key(&golden, 0)] {
         assert_eq!(ObjectEntry::decode(Some(&bytes)), Ok(entry.clone()));
     }
 }
 
 #[test]
-fn the_voters_of_stores_are_as_they_always_were() {
+fn store_voters_keep_their_encoding() {
     let voters = Exclusive { voters: vec![NodeId([4; 32])], lease_ms: 2_000, next: None };
     let mut options = WorkloadOptions::default();
     (options.stores, options.drops_stores) = (Some(StoreVoters { voters, since: Wall(9) }), Some(true));
     let golden = pinned!("workload-with-stores", &WorkloadSpec::deletion(9).encode_with(&options));
-    for bytes in [golden.clone(), newer(&golden, 0)] {
+    for bytes in [golden.clone(), with_unknown_key(&golden, 0)] {
         assert_eq!(WorkloadOptions::decode(&bytes), Ok(options.clone()));
     }
 }

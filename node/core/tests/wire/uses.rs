@@ -1,6 +1,6 @@
-//! Secrets, and stores that change their provider.
+//! Golden tests for secrets and for store migrations between providers.
 
-use super::newer;
+use super::with_unknown_key;
 use minicbor::{Decode, Encode};
 use orbweave_core::migration::{Ledger, Member, Phase, Progress, Report};
 use orbweave_core::secrets::{Request, Secret};
@@ -15,13 +15,13 @@ const NODE: NodeId = NodeId([4; 32]);
 
 fn pin<T: Encode<()> + for<'b> Decode<'b, ()> + PartialEq + Debug>(name: &str, value: T) {
     let golden = pinned!(name, &encode(&value));
-    for bytes in [golden.clone(), newer(&golden, 0)] {
+    for bytes in [golden.clone(), with_unknown_key(&golden, 0)] {
         assert_eq!(decode_open::<T>("it", &bytes, 10_000).as_ref(), Ok(&value));
     }
 }
 
 #[test]
-fn secrets_are_as_they_always_were() {
+fn secrets_keep_their_encoding() {
     let (hash, zone) = (Hash([7; 32]), "north".to_owned());
     pin("secret", Secret { version: 2, hash: Some(hash), origin: NODE, zone: zone.clone() });
     let (node, ticket) = (vec![1].into(), Some(vec![2].into()));
@@ -37,7 +37,7 @@ fn secrets_are_as_they_always_were() {
 }
 
 #[test]
-fn migrations_are_as_they_always_were() {
+fn migrations_keep_their_encoding() {
     let (progress, why) = (Progress { keys: 1, bytes: 2, batches: 3 }, Some("full".to_owned()));
     let members =
         vec![Member { node: NODE, life: 5, name: "a".into(), zone: "north".into(), is_ready: true }];
@@ -61,8 +61,8 @@ fn migrations_are_as_they_always_were() {
 #[test]
 fn shared_stores_and_across_zones_keep_their_encoding() {
     let (mut uses, name) = (Uses::default(), "shared:orders.team".parse().unwrap());
-    uses.stores.insert("s".into(), StoreUse::of_shared(&name));
-    uses.containers.insert("c".into(), ContainerUse::of_shared(&name));
+    uses.stores.insert("s".into(), StoreUse::from_shared(&name));
+    uses.containers.insert("c".into(), ContainerUse::from_shared(&name));
     let mut options = WorkloadOptions::default();
     (options.uses, options.across_zones) = (Some(uses), Some(true));
     pin("options-shared-stores", options);

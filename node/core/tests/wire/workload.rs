@@ -1,16 +1,16 @@
-//! What a workload's record says.
+//! Golden tests for workload records.
 
 use super::*;
 
 #[test]
-fn the_workload_is_as_it_always_was() {
+fn workload_specs_keep_their_encoding() {
     let spec = WorkloadSpec {
         generation: 2,
         deleted: false,
         release: vec![1, 2, 3],
         replicas: 3,
         requires: "tier in (edge, cloud)".parse().unwrap(),
-        need: HAVE,
+        need: RESOURCES,
         env: [("KEY".to_owned(), "value".to_owned())].into(),
         route: Some(Route {
             host: Some("hello.mesh".into()),
@@ -44,7 +44,7 @@ fn the_workload_is_as_it_always_was() {
         ],
         each_node: None,
     };
-    let need = Resources { accelerator_milli: 500, ..HAVE };
+    let need = Resources { accelerator_milli: 500, ..RESOURCES };
     let placed = WorkloadSpec { policy: Some(policy), need, ..spec.clone() };
     let each_node = WorkloadSpec { policy: Some(Policy::on_each_node()), ..spec.clone() };
     let previous = Revision { health: None, ..spec.revision() };
@@ -63,7 +63,7 @@ fn the_workload_is_as_it_always_was() {
         ..spec.clone()
     };
     assert_eq!(previous.run_key(), spec.run_key());
-    assert_ne!(rolled.run_key(), spec.run_key(), "what is checked is part of what runs");
+    assert_ne!(rolled.run_key(), spec.run_key(), "the health check is part of the run key");
     let step = |since, replicas| Growth { since: Wall(since), replicas };
     let grown = WorkloadSpec {
         namespace: "tenant".parse().ok(),
@@ -80,21 +80,21 @@ fn the_workload_is_as_it_always_was() {
         part_of: Some(PartOf { application: "shop".parse().unwrap(), generation: 4 }),
         ..spec.clone()
     };
-    assert_ne!(linked.run_key(), spec.run_key(), "who answers its imports is part of what runs");
+    assert_ne!(linked.run_key(), spec.run_key(), "links are part of the run key");
     let bad = WorkloadSpec { links: Some(vec![link; LINKS_MAX + 1]), ..spec.clone() };
-    assert!(WorkloadSpec::decode(&bad.encode()).is_err(), "links without end");
+    assert!(WorkloadSpec::decode(&bad.encode()).is_err(), "too many links");
     let contract =
         Contract { lost_after_ms: 600_000, stop_after_ms: Some(300_000), replace: Replace::Surrogate };
     let contracted = WorkloadSpec { partition: Some(contract), ..spec.clone() };
-    assert_eq!(contracted.run_key(), spec.run_key(), "what is promised for partitions restarts nothing");
+    assert_eq!(contracted.run_key(), spec.run_key(), "changing the partition contract restarts nothing");
     let bad = Contract { lost_after_ms: u64::MAX, ..contract };
     let bad = WorkloadSpec { partition: Some(bad), ..spec.clone() };
-    assert!(WorkloadSpec::decode(&bad.encode()).is_err(), "patience without end");
+    assert!(WorkloadSpec::decode(&bad.encode()).is_err(), "the timeout is too long");
     let voters = [1, 2, 3].map(|n| NodeId([n; 32])).to_vec();
     let exclusive = |voters: Vec<NodeId>, lease_ms| Some(Exclusive { voters, lease_ms, next: None });
-    let lent = WorkloadSpec { exclusive: exclusive(voters.clone(), 10_000), ..spec.clone() };
-    assert_eq!(lent.run_key(), spec.run_key(), "who lends it restarts nothing");
-    let followed = |voters| lent.exclusive.as_ref().map(|exclusive| exclusive.followed_by(voters));
+    let leased = WorkloadSpec { exclusive: exclusive(voters.clone(), 10_000), ..spec.clone() };
+    assert_eq!(leased.run_key(), spec.run_key(), "changing the voters restarts nothing");
+    let followed = |voters| leased.exclusive.as_ref().map(|exclusive| exclusive.followed_by(voters));
     let next = WorkloadSpec { exclusive: followed(vec![voters[2], NodeId([4; 32])]), ..spec.clone() };
     for bad in [
         exclusive(Vec::new(), 10_000),
@@ -107,8 +107,8 @@ fn the_workload_is_as_it_always_was() {
         let bad = WorkloadSpec { exclusive: bad, ..spec.clone() };
         assert!(WorkloadSpec::decode(&bad.encode()).is_err(), "{:?}", bad.exclusive);
     }
-    let every = [
-        ("workload-exclusive", lent),
+    let cases = [
+        ("workload-exclusive", leased),
         ("workload-exclusive-followed", next),
         ("workload-contracted", contracted),
         ("workload-linked", linked),
@@ -119,9 +119,9 @@ fn the_workload_is_as_it_always_was() {
         ("workload-each-node", each_node),
         ("workload-deleted", WorkloadSpec::deletion(9)),
     ];
-    for (name, spec) in every {
+    for (name, spec) in cases {
         let golden = pinned!(name, &spec.encode());
-        for bytes in [golden.clone(), newer(&golden, 0)] {
+        for bytes in [golden.clone(), with_unknown_key(&golden, 0)] {
             assert_eq!(WorkloadSpec::decode(&bytes), Ok(spec.clone()));
         }
     }

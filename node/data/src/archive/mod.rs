@@ -1,4 +1,4 @@
-//! The file format of `orbweave store export`. `docs/BACKUP.md` specifies it.
+//! The backup file format of `orbweave store export`, as specified in `docs/BACKUP.md`.
 
 mod read;
 mod summary;
@@ -10,15 +10,15 @@ pub use read::Reader;
 pub use summary::{Section, Summary, entry_cost, object_cost};
 pub use write::Writer;
 
-/// The first bytes of a file. The version follows.
+/// Magic bytes at the start of a backup file, followed by the format version.
 const MAGIC: &[u8; 16] = b"orbweave backup\n";
 const VERSION: u32 = 1;
-/// The limit of a record's payload.
+/// Maximum size of a record's payload.
 const PAYLOAD_BYTES_MAX: usize = 1 << 20;
 
 type Checksum = [u8; 32];
 
-/// The first byte of a record.
+/// Record type tags, stored in the first byte of each record.
 mod tag {
     pub const ORIGIN: u8 = b'H';
     pub const STORE: u8 = b'S';
@@ -29,51 +29,51 @@ mod tag {
     pub const END: u8 = b'E';
 }
 
-/// One record of a file.
+/// One record of a backup file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Record {
-    /// The first record.
+    /// The header, which is always the first record.
     Origin {
-        /// The start of the export, in milliseconds since 1970.
+        /// Start time of the export, in milliseconds since the Unix epoch.
         created_ms: u64,
         /// The workload that was exported.
         source: String,
     },
-    /// Starts the key-value store of this name.
+    /// Starts the key-value store with the given name.
     Store(String),
     /// A key and its value.
     Entry(String, Vec<u8>),
-    /// Starts the container of this name.
+    /// Starts the container with the given name.
     Container(String),
-    /// Starts the object of this name.
+    /// Starts the object with the given name.
     Object(String),
-    /// The next bytes of the object.
+    /// The next chunk of the current object.
     Data(Vec<u8>),
     /// The last record.
     End,
 }
 
-/// Why a file cannot be read.
+/// An error that occurred while reading a backup file.
 #[derive(Debug, thiserror::Error)]
 pub enum ArchiveError {
-    /// It does not start with the magic bytes.
-    #[error("it is not a file of `orbweave store export`")]
-    Foreign,
-    /// A later release wrote it.
-    #[error("it has format version {0}, and this program reads version {VERSION}")]
+    /// The file does not start with the magic bytes.
+    #[error("the file was not created by `orbweave store export`")]
+    NotABackup,
+    /// The file has an unsupported format version, written by a later release.
+    #[error("the file has format version {0}, but this program reads version {VERSION}")]
     Version(u32),
-    /// It ends before its last record.
-    #[error("it is truncated: the record at byte {0} is incomplete or missing")]
+    /// The file ends before its last record.
+    #[error("the file is truncated: the record at byte {0} is incomplete or missing")]
     Truncated(u64),
     /// A record is invalid.
-    #[error("it is damaged at byte {offset}: {why}")]
+    #[error("the file is damaged at byte {offset}: {why}")]
     Damaged {
-        /// The start of the record.
+        /// Byte offset of the invalid record.
         offset: u64,
-        /// The rule that it breaks.
+        /// The rule that the record violates.
         why: &'static str,
     },
-    /// The operating system cannot read it.
+    /// An I/O error occurred.
     #[error(transparent)]
     Io(#[from] std::io::Error),
 }
@@ -82,7 +82,8 @@ fn preamble() -> Vec<u8> {
     [&MAGIC[..], &VERSION.to_be_bytes()].concat()
 }
 
-/// The checksum of a record. It covers the previous checksum, and so everything before the record.
+/// Computes a record's checksum. The checksum covers the previous one, and therefore all preceding bytes of
+/// the file.
 fn checksum(previous: &Checksum, head: &[u8], payload: &[&[u8]]) -> Checksum {
     let mut hasher = blake3::Hasher::new();
     hasher.update(previous).update(head);

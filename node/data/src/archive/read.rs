@@ -1,4 +1,4 @@
-//! Reads the records of a file, and verifies each checksum.
+//! Reads the records of a backup file and verifies each checksum.
 
 use super::{ArchiveError, Checksum, MAGIC, PAYLOAD_BYTES_MAX, Record, VERSION, checksum, preamble, tag};
 use std::fs::File;
@@ -6,12 +6,13 @@ use std::io::{self, BufReader, ErrorKind, Read};
 use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 
-/// A position between two records. A clone reads independently from the same position.
+/// A reader for backup files, positioned between two records. A clone reads independently from the same
+/// position.
 pub struct Reader {
     input: BufReader<Cursor>,
-    /// The start of the next record.
+    /// Byte offset of the next record.
     offset: u64,
-    previous: Checksum,
+    previous_checksum: Checksum,
 }
 
 struct Cursor {
@@ -30,27 +31,27 @@ impl Read for Cursor {
 impl Clone for Reader {
     fn clone(&self) -> Self {
         let cursor = Cursor { file: Arc::clone(&self.input.get_ref().file), offset: self.offset };
-        Self { input: BufReader::new(cursor), offset: self.offset, previous: self.previous }
+        Self { input: BufReader::new(cursor), offset: self.offset, previous_checksum: self.previous_checksum }
     }
 }
 
 impl Reader {
-    /// Checks the magic bytes and the version.
+    /// Opens a backup file, checking its magic bytes and format version.
     pub fn open(file: File) -> Result<Self, ArchiveError> {
         let mut input = BufReader::new(Cursor { file: Arc::new(file), offset: 0 });
         let (expected, mut found) = (preamble(), Vec::new());
         input.by_ref().take(expected.len() as u64).read_to_end(&mut found)?;
         match found.strip_prefix(MAGIC).and_then(|version| version.try_into().ok()).map(u32::from_be_bytes) {
             Some(VERSION) => {
-                Ok(Self { input, offset: found.len() as u64, previous: blake3::hash(&found).into() })
+                Ok(Self { input, offset: found.len() as u64, previous_checksum: blake3::hash(&found).into() })
             }
             Some(version) => Err(ArchiveError::Version(version)),
             None if expected.starts_with(&found) => Err(ArchiveError::Truncated(0)),
-            None => Err(ArchiveError::Foreign),
+            None => Err(ArchiveError::NotABackup),
         }
     }
 
-    /// The number of bytes before the next record.
+    /// Returns the byte offset of the next record.
     pub fn offset(&self) -> u64 {
         self.offset
     }
@@ -59,29 +60,32 @@ impl Reader {
     pub fn read(&mut self) -> Result<Record, ArchiveError> {
         let offset = self.offset;
         let damaged = |why| ArchiveError::Damaged { offset, why };
-        let (mut head, mut stated) = ([0; 5], Checksum::default());
-        self.fill(&mut head)?;
+        let (mut head, mut stored_checksum) = ([0; 5], Checksum::default());
+        self.read_exact(&mut head)?;
         let [tag, length @ ..] = head;
         let length = u32::from_be_bytes(length) as usize;
         if length > PAYLOAD_BYTES_MAX {
             return Err(damaged("the record is too long"));
         }
         let mut payload = vec![0; length];
-        self.fill(&mut payload)?;
-        self.fill(&mut stated)?;
-        if checksum(&self.previous, &head, &[&payload]) != stated {
+        self.read_exact(&mut payload)?;
+        self.read_exact(&mut stored_checksum)?;
+        if checksum(&self.previous_checksum, &head, &[&payload]) != stored_checksum {
             return Err(damaged("the checksum does not match"));
         }
-        self.offset += (head.len() + length + stated.len()) as u64;
-        self.previous = stated;
-        let record = parse(tag, payload).ok_or(damaged("the record is malformed"))?;
+        self.offset += (head.len() + length + stored_checksum.len()) as u64;
+        self.previous_checksum = stored_checksum;
+        let record = parse_record(tag, payload).ok_or(damaged("the record is malformed"))?;
         if record == Record::End && self.input.read(&mut [0])? > 0 {
-            return Err(ArchiveError::Damaged { offset: self.offset, why: "bytes follow the last record" });
+            return Err(ArchiveError::Damaged {
+                offset: self.offset,
+                why: "unexpected bytes after the last record",
+            });
         }
         Ok(record)
     }
 
-    fn fill(&mut self, buffer: &mut [u8]) -> Result<(), ArchiveError> {
+    fn read_exact(&mut self, buffer: &mut [u8]) -> Result<(), ArchiveError> {
         self.input.read_exact(buffer).map_err(|error| match error.kind() {
             ErrorKind::UnexpectedEof => ArchiveError::Truncated(self.offset),
             _ => error.into(),
@@ -89,7 +93,7 @@ impl Reader {
     }
 }
 
-fn parse(tag: u8, payload: Vec<u8>) -> Option<Record> {
+fn parse_record(tag: u8, payload: Vec<u8>) -> Option<Record> {
     let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).ok();
     Some(match tag {
         tag::ORIGIN => {

@@ -1,67 +1,67 @@
-//! Validates a whole file, and measures its contents.
+//! Validates a whole backup file and measures its contents.
 
 use super::{ArchiveError, Reader, Record};
 use orbweave_core::object::{self, OBJECT_BYTES_MAX, ObjectEntry, Version};
 use orbweave_core::register::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use orbweave_model::{Hash, UploadId, Wall};
 
-/// Stores and containers of one file.
+/// Maximum number of stores and containers in one file.
 const SECTIONS_MAX: usize = 1_024;
-/// The name of a store, a container or the source.
+/// Maximum length of the name of a store, container or source workload.
 const NAME_BYTES_MAX: usize = 256;
-/// The overhead of an entry, as voters count it.
-const ENTRY_BYTES: usize = 64;
+/// Per-entry overhead that voters count towards a store's size limit.
+const ENTRY_OVERHEAD_BYTES: usize = 64;
 
-/// The contents of a valid file.
+/// Summary of the contents of a valid backup file.
 pub struct Summary {
-    /// The start of the export, in milliseconds since 1970.
+    /// Start time of the export, in milliseconds since the Unix epoch.
     pub created_ms: u64,
     /// The workload that was exported.
     pub source: String,
-    /// Its stores and containers.
+    /// The stores and containers in the file.
     pub sections: Vec<Section>,
 }
 
-/// One store or container of a file.
+/// One store or container in a backup file.
 pub struct Section {
-    /// Its name.
+    /// Name of the store or container.
     pub name: String,
-    /// Whether it is a container.
+    /// Whether the section is a container rather than a key-value store.
     pub is_container: bool,
-    /// Keys or objects.
+    /// Number of keys or objects.
     pub keys: u64,
-    /// The bytes of its values or objects.
+    /// Total size of the values or objects, in bytes.
     pub bytes: u64,
-    /// Its size, as it counts towards a store's limit.
+    /// Bytes that count towards the size limit, including overhead.
     pub cost: u64,
-    /// The position of its first key.
+    /// A reader positioned at the section's first key.
     pub start: Reader,
-    /// The offset after its last record.
+    /// Byte offset just past the section's last record.
     pub end: u64,
 }
 
-/// The size of an entry, as it counts towards a store's limit.
+/// Returns the number of bytes that an entry counts towards a store's size limit.
 pub fn entry_cost(key: &str, value: &[u8]) -> u64 {
-    (key.len() + value.len() + ENTRY_BYTES) as u64
+    (key.len() + value.len() + ENTRY_OVERHEAD_BYTES) as u64
 }
 
-/// The size of an object, as it counts towards a container's limit.
+/// Returns the number of bytes that an object counts towards a container's size limit.
 pub fn object_cost(name: &str, size: u64) -> u64 {
     let version = Version { upload: UploadId([0; 16]), size, hash: Hash([0; 32]), written: Wall(u64::MAX) };
     let entry = ObjectEntry { current: Some(version), uploads: Vec::new() };
     object::counted(name, &entry.encode().unwrap_or_default())
 }
 
-fn is_name(name: &str) -> bool {
+fn is_valid_name(name: &str) -> bool {
     name.len() <= NAME_BYTES_MAX && !name.contains(char::is_control)
 }
 
 impl Summary {
-    /// Reads a file to its end. `progress` receives the number of bytes read so far.
-    pub fn of(mut reader: Reader, progress: &dyn Fn(u64)) -> Result<Self, ArchiveError> {
+    /// Reads and validates a whole file. `progress` is called with the number of bytes read so far.
+    pub fn from_reader(mut reader: Reader, progress: &dyn Fn(u64)) -> Result<Self, ArchiveError> {
         let offset = reader.offset();
         let mut summary = match reader.read()? {
-            Record::Origin { created_ms, source } if is_name(&source) => {
+            Record::Origin { created_ms, source } if is_valid_name(&source) => {
                 Self { created_ms, source, sections: Vec::new() }
             }
             _ => return Err(ArchiveError::Damaged { offset, why: "the header is invalid" }),
@@ -72,13 +72,16 @@ impl Summary {
             if record == Record::End {
                 return Ok(summary);
             }
-            summary.add(record, &reader, &mut last).map_err(|why| ArchiveError::Damaged { offset, why })?;
+            summary
+                .add_record(record, &reader, &mut last)
+                .map_err(|why| ArchiveError::Damaged { offset, why })?;
             progress(reader.offset());
         }
     }
 
-    /// Adds the record that `reader` has just read. `last` is the section's last key, and its size so far.
-    fn add(
+    /// Adds the record that `reader` has just read. `last` holds the section's previous key and the size of
+    /// its value or object so far.
+    fn add_record(
         &mut self,
         record: Record,
         reader: &Reader,
@@ -88,7 +91,7 @@ impl Summary {
         if let Record::Store(name) | Record::Container(name) = &record {
             let is_container = matches!(record, Record::Container(_));
             let is_same = |other: &Section| other.name == *name && other.is_container == is_container;
-            if !is_name(name) || self.sections.iter().any(is_same) {
+            if !is_valid_name(name) || self.sections.iter().any(is_same) {
                 return Err("the name of a store is invalid or repeated");
             }
             if self.sections.len() == SECTIONS_MAX {

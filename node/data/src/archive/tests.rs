@@ -17,7 +17,7 @@ fn encode(records: &[Record]) -> Vec<u8> {
 fn verify(bytes: &[u8]) -> Result<Summary, ArchiveError> {
     let mut file = tempfile::tempfile().unwrap();
     file.write_all(bytes).unwrap();
-    Summary::of(Reader::open(file)?, &|_| {})
+    Summary::from_reader(Reader::open(file)?, &|_| {})
 }
 
 fn entry(key: &str) -> Record {
@@ -76,7 +76,7 @@ fn every_truncation_and_every_changed_byte_is_detected() {
     }
     assert!(matches!(verify(&[&bytes[..], b"x"].concat()), Err(ArchiveError::Damaged { .. })));
     assert!(matches!(verify(b"orbweave backup\n\0\0\0\x02"), Err(ArchiveError::Version(2))));
-    assert!(matches!(verify(b"PK"), Err(ArchiveError::Foreign)));
+    assert!(matches!(verify(b"PK"), Err(ArchiveError::NotABackup)));
 }
 
 #[test]

@@ -1,54 +1,54 @@
-//! Writes a file sequentially.
+//! Writes a backup file sequentially.
 
 use super::{Checksum, PAYLOAD_BYTES_MAX, Record, checksum, preamble, tag};
 use std::io::{self, BufWriter, Write};
 
 const BUFFER_BYTES: usize = 256 * 1024;
 
-/// Writes records. The caller is responsible for their order.
+/// Writes records to a backup file. The caller is responsible for their order.
 pub struct Writer<'a> {
     out: BufWriter<&'a mut dyn Write>,
-    previous: Checksum,
+    previous_checksum: Checksum,
 }
 
 impl<'a> Writer<'a> {
-    /// Starts a file.
+    /// Starts a backup file by writing the magic bytes and format version.
     pub fn new(out: &'a mut dyn Write) -> io::Result<Self> {
         let (mut out, preamble) = (BufWriter::with_capacity(BUFFER_BYTES, out), preamble());
         out.write_all(&preamble)?;
-        Ok(Self { out, previous: blake3::hash(&preamble).into() })
+        Ok(Self { out, previous_checksum: blake3::hash(&preamble).into() })
     }
 
     /// Appends a record. [`Record::End`] also flushes the output.
     pub fn write(&mut self, record: &Record) -> io::Result<()> {
         match record {
             Record::Origin { created_ms, source } => {
-                self.frame(tag::ORIGIN, &[&created_ms.to_be_bytes(), source.as_bytes()])
+                self.write_frame(tag::ORIGIN, &[&created_ms.to_be_bytes(), source.as_bytes()])
             }
-            Record::Store(name) => self.frame(tag::STORE, &[name.as_bytes()]),
+            Record::Store(name) => self.write_frame(tag::STORE, &[name.as_bytes()]),
             Record::Entry(key, value) => {
                 let length = u16::try_from(key.len()).map_err(io::Error::other)?;
-                self.frame(tag::ENTRY, &[&length.to_be_bytes(), key.as_bytes(), value])
+                self.write_frame(tag::ENTRY, &[&length.to_be_bytes(), key.as_bytes(), value])
             }
-            Record::Container(name) => self.frame(tag::CONTAINER, &[name.as_bytes()]),
-            Record::Object(name) => self.frame(tag::OBJECT, &[name.as_bytes()]),
+            Record::Container(name) => self.write_frame(tag::CONTAINER, &[name.as_bytes()]),
+            Record::Object(name) => self.write_frame(tag::OBJECT, &[name.as_bytes()]),
             Record::Data(bytes) => {
-                bytes.chunks(PAYLOAD_BYTES_MAX).try_for_each(|chunk| self.frame(tag::DATA, &[chunk]))
+                bytes.chunks(PAYLOAD_BYTES_MAX).try_for_each(|chunk| self.write_frame(tag::DATA, &[chunk]))
             }
             Record::End => {
-                self.frame(tag::END, &[])?;
+                self.write_frame(tag::END, &[])?;
                 self.out.flush()
             }
         }
     }
 
-    fn frame(&mut self, tag: u8, payload: &[&[u8]]) -> io::Result<()> {
+    fn write_frame(&mut self, tag: u8, payload: &[&[u8]]) -> io::Result<()> {
         let length: usize = payload.iter().map(|part| part.len()).sum();
         let mut head = [tag; 5];
         head[1..].copy_from_slice(&u32::try_from(length).map_err(io::Error::other)?.to_be_bytes());
-        self.previous = checksum(&self.previous, &head, payload);
+        self.previous_checksum = checksum(&self.previous_checksum, &head, payload);
         self.out.write_all(&head)?;
         payload.iter().try_for_each(|part| self.out.write_all(part))?;
-        self.out.write_all(&self.previous)
+        self.out.write_all(&self.previous_checksum)
     }
 }

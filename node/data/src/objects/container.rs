@@ -1,12 +1,12 @@
-//! A container of objects, for guests and for the admin API.
+//! Client for an object container, used by guests and the admin API.
 
 use super::download::Download;
-use super::index::{Index, WITHIN};
+use super::index::{INDEX_TIMEOUT, Index};
 use super::upload::Upload;
-use super::wire::has;
+use super::wire::node_has_upload;
 use crate::Driver;
 use crate::files::Place;
-use crate::keyvalue::for_guest;
+use crate::keyvalue::into_guest_future;
 use futures::{StreamExt, TryStreamExt, future, stream};
 use orbweave_core::Node;
 use orbweave_core::durability::StoreError::{self, NotApplied, Refused};
@@ -19,18 +19,18 @@ use std::ops::Range;
 use std::time::{Duration, Instant, SystemTime};
 use tokio::sync::Semaphore;
 
-/// Concurrent uploads of a node. Each has some chunks in memory.
+/// Maximum number of concurrent uploads per node. Each holds a few chunks in memory.
 const UPLOADS_MAX: usize = 64;
-/// The pause before an upload's commit is retried.
-const RETRY_AFTER: Duration = Duration::from_millis(50);
-/// The timeout for asking a new voter whether it has an upload.
-const CONFIRM_WITHIN: Duration = Duration::from_millis(500);
-/// Changes of voters that one upload follows.
-const CHANGES_MAX: usize = 4;
+/// Delay before retrying the commit of an upload.
+const COMMIT_RETRY_DELAY: Duration = Duration::from_millis(50);
+/// Timeout for checking whether a new voter has an upload.
+const CONFIRM_TIMEOUT: Duration = Duration::from_millis(500);
+/// Maximum number of voter changes that one upload tolerates.
+const VOTER_CHANGES_MAX: usize = 4;
 
-static UPLOADS: Semaphore = Semaphore::const_new(UPLOADS_MAX);
+static UPLOAD_PERMITS: Semaphore = Semaphore::const_new(UPLOADS_MAX);
 
-/// A workload's container, held by voters of the mesh.
+/// A handle to a workload's container that is replicated on voters in the mesh.
 #[derive(Clone)]
 pub struct MeshContainer {
     driver: Driver,
@@ -39,7 +39,7 @@ pub struct MeshContainer {
     index: Index,
 }
 
-/// Where a container is now.
+/// A container's current identity, voters and size limit.
 struct Location {
     place: Place,
     quorum: UploadQuorum,
@@ -47,7 +47,7 @@ struct Location {
 }
 
 impl MeshContainer {
-    /// A workload's container of this name.
+    /// Creates a handle to the container `name` of a workload.
     pub fn new(driver: &Driver, workload: WorkloadName, name: String) -> Self {
         let index = Index::new(driver, workload.clone(), &name);
         Self { driver: driver.clone(), workload, name, index }
@@ -60,84 +60,91 @@ impl MeshContainer {
             let place = Place { workload, container, since: report.since? };
             Some(Location { place, quorum, bytes_max: report.bytes_max })
         };
-        let found = self.driver.ask(locate).await.ok_or_else(|| NotApplied("the node is stopping".into()))?;
-        let why = "nobody keeps this container: deploy the workload again, so that nodes are chosen for it";
-        found.ok_or_else(|| Refused(why.into()))
+        let found =
+            self.driver.query_node(locate).await.ok_or_else(|| NotApplied("the node is stopping".into()))?;
+        let reason =
+            "this container has no voters: deploy the workload again so that voters are chosen for it";
+        found.ok_or_else(|| Refused(reason.into()))
     }
 
     /// Creates or replaces an object.
     pub async fn write(&self, name: String, chunks: Chunks) -> Result<(), StoreError> {
-        let mut pieces = Parts::new(chunks, PIECE_BYTES);
-        // No upload is started for a value that fails immediately, or whose first bytes are slow.
-        let mut piece = pieces.next().await.map_err(NotApplied)?;
-        let _permit = UPLOADS.acquire().await.map_err(|e| NotApplied(e.to_string()))?;
+        let mut parts = Parts::new(chunks, PIECE_BYTES);
+        // Read the first chunk before starting the upload, in case the input fails immediately or is slow to
+        // start.
+        let mut chunk = parts.next().await.map_err(NotApplied)?;
+        let _permit = UPLOAD_PERMITS.acquire().await.map_err(|e| NotApplied(e.to_string()))?;
         let Location { place, quorum, bytes_max } = self.locate().await?;
         let bytes_max =
-            bytes_max.ok_or_else(|| Refused("the manifest does not name this container any more".into()))?;
-        let id = self.driver.host().upload_id().map_err(|e| NotApplied(e.to_string()))?;
-        let mut begun = Begun { index: self.index.clone(), name: Some(name.clone()), upload: id };
-        let room = self.index.begin(name.clone(), id).await?;
-        let mut upload = Upload::begin(&self.driver, (&place, id, &name), (quorum, Vec::new()), bytes_max);
+            bytes_max.ok_or_else(|| Refused("this container has been removed from the manifest".into()))?;
+        let id = self.driver.host().new_upload_id().map_err(|e| NotApplied(e.to_string()))?;
+        let mut guard = PendingUpload { index: self.index.clone(), name: Some(name.clone()), upload: id };
+        let size_max = self.index.register_upload(name.clone(), id).await?;
+        let mut upload = Upload::start(&self.driver, (&place, id, &name), (quorum, Vec::new()), bytes_max);
         let (mut size, mut hashes) = (0, Vec::new());
         loop {
-            size += piece.len() as u64;
+            size += chunk.len() as u64;
             if size > OBJECT_BYTES_MAX {
-                return Err(Refused(format!("an object has at most {} GiB", OBJECT_BYTES_MAX >> 30)));
+                return Err(Refused(format!(
+                    "the object exceeds the size limit of {} GiB",
+                    OBJECT_BYTES_MAX >> 30
+                )));
             }
-            if size > room {
+            if size > size_max {
                 return Err(Refused(full(bytes_max)));
             }
-            if !piece.is_empty() {
-                hashes.extend(Hash::of(&piece).0);
-                upload.send(&piece).await?;
+            if !chunk.is_empty() {
+                hashes.extend(Hash::of(&chunk).0);
+                upload.send(&chunk).await?;
             }
-            if piece.len() < PIECE_BYTES {
+            if chunk.len() < PIECE_BYTES {
                 break;
             }
-            piece = pieces.next().await.map_err(NotApplied)?;
+            chunk = parts.next().await.map_err(NotApplied)?;
         }
         let hash = Hash::of(&hashes);
         let holders = upload.finish(hash).await?;
-        let version = Version { upload: id, size, hash, written: self.driver.host().wall() };
+        let version = Version { upload: id, size, hash, written: self.driver.host().wall_time() };
         self.commit((&place, &name, version), holders, bytes_max).await?;
-        begun.name = None;
+        guard.name = None;
         Ok(())
     }
 
-    /// Makes a durable upload the object. If the voters have changed, the new ones get the bytes first.
+    /// Commits a durable upload as the object's current version. If the voters have changed, first sends the
+    /// data to the new ones.
     async fn commit(
         &self,
         object @ (_, name, version): (&Place, &str, Version),
         mut holders: Vec<NodeId>,
         bytes_max: u64,
     ) -> Result<(), StoreError> {
-        let (mut deadline, mut changes) = (Instant::now() + WITHIN, 0);
+        let (mut deadline, mut changes) = (Instant::now() + INDEX_TIMEOUT, 0);
         loop {
             let upload = (version.upload, version.size, version.hash);
-            let mut error = match self.index.finish(name.to_owned(), upload, holders.clone()).await {
+            let mut error = match self.index.commit_upload(name.to_owned(), upload, holders.clone()).await {
                 Err(error @ NotApplied(_)) => error,
                 result => return result,
             };
             let quorum = self.locate().await?.quorum;
-            if !quorum.is_met_by(&holders) && changes < CHANGES_MAX {
-                match self.spread(object, (quorum, holders.clone()), bytes_max).await {
+            if !quorum.is_met_by(&holders) && changes < VOTER_CHANGES_MAX {
+                match self.replicate_upload(object, (quorum, holders.clone()), bytes_max).await {
                     Ok(more) => {
-                        (holders, changes, deadline) = (more, changes + 1, Instant::now() + WITHIN);
+                        (holders, changes, deadline) = (more, changes + 1, Instant::now() + INDEX_TIMEOUT);
                         continue;
                     }
-                    // A new voter may not have learnt of the change yet.
+                    // A new voter may not have received the change yet.
                     Err(failed) => error = failed,
                 }
             }
             if Instant::now() >= deadline {
                 return Err(error);
             }
-            tokio::time::sleep(RETRY_AFTER).await;
+            tokio::time::sleep(COMMIT_RETRY_DELAY).await;
         }
     }
 
-    /// Sends an upload from its holders to the voters that lack it. Returns the holders afterwards.
-    async fn spread(
+    /// Sends an upload from its holders to the voters that lack it. Returns the updated list of holders.
+    async fn replicate_upload(
         &self,
         (place, name, version): (&Place, &str, Version),
         (quorum, mut holders): (UploadQuorum, Vec<NodeId>),
@@ -146,45 +153,48 @@ impl MeshContainer {
         let driver = &self.driver;
         let unknown: Vec<NodeId> =
             quorum.voters.iter().copied().filter(|node| !holders.contains(node)).collect();
-        let asked = unknown.into_iter().map(|node| async move {
-            let is_there = if node == driver.id() {
+        let checks = unknown.into_iter().map(|node| async move {
+            let has_upload = if node == driver.id() {
                 driver.files().claim(place, version.upload)
             } else {
-                let asking =
-                    tokio::time::timeout(CONFIRM_WITHIN, has(driver.net(), node, place, version.upload));
-                asking.await.unwrap_or(false)
+                let check = tokio::time::timeout(
+                    CONFIRM_TIMEOUT,
+                    node_has_upload(driver.net(), node, place, version.upload),
+                );
+                check.await.unwrap_or(false)
             };
-            is_there.then_some(node)
+            has_upload.then_some(node)
         });
-        holders.extend(future::join_all(asked).await.into_iter().flatten());
+        holders.extend(future::join_all(checks).await.into_iter().flatten());
         if quorum.is_met_by(&holders) {
             return Ok(holders);
         }
         let mut download = Download::new(driver, (place.clone(), version), &holders, 0..version.size);
-        let mut upload = Upload::begin(driver, (place, version.upload, name), (quorum, holders), bytes_max);
-        while let Some(piece) = download.next().await.map_err(NotApplied)? {
-            upload.send(&piece).await?;
+        let mut upload = Upload::start(driver, (place, version.upload, name), (quorum, holders), bytes_max);
+        while let Some(chunk) = download.next_chunk().await.map_err(NotApplied)? {
+            upload.send(&chunk).await?;
         }
         upload.finish(version.hash).await
     }
 
-    /// Reads a range of an object. None if there is no such object.
+    /// Reads a byte range of an object. Returns `None` if the object does not exist.
     pub async fn read(&self, name: String, range: Range<u64>) -> Result<Option<Object>, StoreError> {
         let Some(version) = self.index.entry(name).await?.current else { return Ok(None) };
         let range = range.start.min(version.size)..range.end.min(version.size);
         let size_bytes = range.end.saturating_sub(range.start);
         let Location { place, quorum, .. } = self.locate().await?;
         let sources: Vec<NodeId> = quorum.targets().collect();
-        let chunks = Download::new(&self.driver, (place, version), &sources, range).chunks().await?;
+        let chunks = Download::new(&self.driver, (place, version), &sources, range).into_stream().await?;
         Ok(Some(Object { size_bytes, chunks }))
     }
 
-    /// A page of the names and sizes after `after`, and the cursor of the next page if there is one.
-    pub async fn sizes(
+    /// Returns a page of the names and sizes of the objects after `after`, and the cursor of the next page if
+    /// there is one.
+    pub async fn list_sizes(
         &self,
         after: Option<String>,
     ) -> Result<(Vec<(String, u64)>, Option<String>), StoreError> {
-        let (names, next) = self.index.names(after).await?;
+        let (names, next) = self.index.list_names(after).await?;
         let entries = self.index.entries(names.clone()).await?;
         let sizes =
             names.into_iter().zip(entries).filter_map(|(name, entry)| Some((name, entry.current?.size)));
@@ -193,25 +203,27 @@ impl MeshContainer {
 
     /// Deletes objects.
     pub async fn remove(&self, names: Vec<String>) -> Result<(), StoreError> {
-        self.index.change(names.into_iter().map(|name| (name, ObjectChange::Delete)).collect()).await
+        self.index.apply_changes(names.into_iter().map(|name| (name, ObjectChange::Delete)).collect()).await
     }
 }
 
-/// An upload that the index names. Dropped before its end it goes from there.
-struct Begun {
+/// Guard for an upload that is registered in the index. Abandons the upload if dropped before it is
+/// committed.
+struct PendingUpload {
     index: Index,
-    /// The object; none at the end.
+    /// The object's name, or `None` once the upload is committed.
     name: Option<String>,
     upload: UploadId,
 }
 
-impl Drop for Begun {
+impl Drop for PendingUpload {
     fn drop(&mut self) {
         let Some(name) = self.name.take() else { return };
-        // Where nobody was told what came of it, it may have become the object: then it stays.
+        // If the commit's outcome is unknown, the upload may already be the current version. Abandoning then
+        // has no effect.
         let (index, abandon) = (self.index.clone(), vec![(name, ObjectChange::Abandon(self.upload))]);
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
-            runtime.spawn(async move { index.change(abandon).await });
+            runtime.spawn(async move { index.apply_changes(abandon).await });
         }
     }
 }
@@ -219,12 +231,12 @@ impl Drop for Begun {
 impl Container for MeshContainer {
     fn put(&self, name: String, chunks: Chunks) -> Later<()> {
         let container = self.clone();
-        for_guest(async move { container.write(name, chunks).await })
+        into_guest_future(async move { container.write(name, chunks).await })
     }
 
     fn get(&self, name: String, range: Range<u64>) -> Later<Option<Object>> {
         let container = self.clone();
-        for_guest(async move { container.read(name, range).await })
+        into_guest_future(async move { container.read(name, range).await })
     }
 
     fn info(&self, name: String) -> Later<Option<ObjectInfo>> {
@@ -233,14 +245,14 @@ impl Container for MeshContainer {
             size_bytes: size,
             written: SystemTime::UNIX_EPOCH + Duration::from_millis(written.0),
         };
-        for_guest(async move { Ok(index.entry(name).await?.current.map(info)) })
+        into_guest_future(async move { Ok(index.entry(name).await?.current.map(info)) })
     }
 
     fn list(&self) -> Names {
         let first = Some(None::<String>);
         let pages = stream::try_unfold((self.index.clone(), first), |(index, from)| async move {
             let Some(after) = from else { return Ok(None) };
-            let (names, next) = index.names(after).await.map_err(|e| e.to_string())?;
+            let (names, next) = index.list_names(after).await.map_err(|e| e.to_string())?;
             let names = stream::iter(names.into_iter().map(Ok));
             Ok::<_, String>(Some((names, (index, next.map(Some)))))
         });
@@ -249,6 +261,6 @@ impl Container for MeshContainer {
 
     fn delete(&self, names: Vec<String>) -> Later<()> {
         let container = self.clone();
-        for_guest(async move { container.remove(names).await })
+        into_guest_future(async move { container.remove(names).await })
     }
 }

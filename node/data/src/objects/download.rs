@@ -1,9 +1,11 @@
-//! Reads an object from whoever has it, a piece at a time, each compared with its hash. Where a node fails in the
-//! middle, the next one goes on.
+//! Downloads an object chunk by chunk from any node that has it, verifying each chunk's hash. If a node fails
+//! midway, the download resumes from the next node.
 
-use super::wire::{ANSWER_BYTES_MAX, Answer, Ask, NOT_HERE, Request, STALL, ask};
+use super::wire::{
+    ObjectResponse, RESPONSE_BYTES_MAX, Request, RequestKind, STALL_TIMEOUT, UPLOAD_NOT_FOUND, send_request,
+};
 use crate::Driver;
-use crate::files::{Place, Reading, hashes_bytes, is_piece, piece_length};
+use crate::files::{Place, Reading, chunk_length, chunk_matches_hash, hashes_bytes};
 use bytes::Bytes;
 use futures::{StreamExt, stream};
 use orbweave_core::durability::StoreError;
@@ -18,16 +20,17 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// How long a node may take to say that it has an object: then the next one is asked.
-const ANSWER_WITHIN: Duration = Duration::from_secs(2);
-/// Other nodes that are asked where those that keep the container do not have it, as after a change of voters.
-const OTHERS_MAX: usize = 32;
+/// Time to wait for a node to confirm that it has an object before trying the next node.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
+/// Maximum number of other peers to try if the container's voters lack the object, for example after a change
+/// of voters.
+const FALLBACK_PEERS_MAX: usize = 32;
 
 /// Why a node cannot be the source of a download.
 #[derive(Debug, thiserror::Error)]
 enum SourceError {
     /// The node does not have the upload.
-    #[error("{NOT_HERE}")]
+    #[error("{UPLOAD_NOT_FOUND}")]
     Absent,
     /// The node's copy has another hash.
     #[error("it has something else")]
@@ -37,34 +40,35 @@ enum SourceError {
     Failed(String),
 }
 
-/// An object that is being read.
+/// An object download in progress.
 pub struct Download {
     driver: Driver,
     place: Place,
     version: Version,
     range: Range<u64>,
-    /// Whom to ask next.
-    nodes: VecDeque<NodeId>,
+    /// The nodes that remain to be tried, in order.
+    candidates: VecDeque<NodeId>,
     source: Option<Source>,
     failures: Vec<String>,
-    /// The other nodes that responded that they lack it.
+    /// Remote nodes that responded but have no valid copy of the object.
     pub absent_on: Vec<NodeId>,
 }
 
-/// A node that gives it.
+/// The node from which the object is being read.
 struct Source {
     node: NodeId,
     hashes: Bytes,
-    from: From,
+    stream: SourceStream,
 }
 
-enum From {
-    Here(Arc<Reading>),
-    There(RecvStream),
+enum SourceStream {
+    Local(Arc<Reading>),
+    Remote(RecvStream),
 }
 
 impl Download {
-    /// Reads a range of an object: from this node, then from `sources` by their distance, then from other peers.
+    /// Creates a download of a byte range. It tries this node, then `sources` by round-trip time, then other
+    /// peers.
     pub fn new(
         driver: &Driver,
         (place, version): (Place, Version),
@@ -74,9 +78,9 @@ impl Download {
         let (me, net) = (driver.id(), driver.net());
         let mut near: Vec<NodeId> = sources.iter().copied().filter(|node| *node != me).collect();
         near.sort_by_key(|node| net.rtt(*node).unwrap_or(Duration::MAX));
-        let others = net.peers().into_iter().filter(|node| !sources.contains(node)).take(OTHERS_MAX);
+        let others = net.peers().into_iter().filter(|node| !sources.contains(node)).take(FALLBACK_PEERS_MAX);
         Self {
-            nodes: [me].into_iter().chain(near).chain(others).collect(),
+            candidates: [me].into_iter().chain(near).chain(others).collect(),
             driver: driver.clone(),
             place,
             version,
@@ -87,113 +91,121 @@ impl Download {
         }
     }
 
-    /// The range as a stream. Fails if no node provides its first chunk.
-    pub async fn chunks(mut self) -> Result<Chunks, StoreError> {
-        let first = self.next().await.map_err(StoreError::NotApplied)?;
+    /// Converts the download into a stream of chunks. Fails if no node provides the first chunk.
+    pub async fn into_stream(mut self) -> Result<Chunks, StoreError> {
+        let first = self.next_chunk().await.map_err(StoreError::NotApplied)?;
         let rest = stream::try_unfold(self, |mut download| async move {
-            let piece = download.next().await?;
-            Ok(piece.map(|piece| (piece, download)))
+            let chunk = download.next_chunk().await?;
+            Ok(chunk.map(|chunk| (chunk, download)))
         });
         Ok(stream::iter(first.map(Ok)).chain(rest).boxed())
     }
 
-    /// The next part of the range; none at its end.
-    pub async fn next(&mut self) -> Result<Option<Bytes>, String> {
+    /// Returns the next chunk of the range, or `None` at the end.
+    pub async fn next_chunk(&mut self) -> Result<Option<Bytes>, String> {
         if self.range.is_empty() {
             return Ok(None);
         }
-        let number = self.range.start / PIECE_BYTES as u64;
+        let chunk_index = self.range.start / PIECE_BYTES as u64;
         loop {
             let mut source = match self.source.take() {
                 Some(source) => source,
-                None => self.open(number).await?,
+                None => self.open_next_source(chunk_index).await?,
             };
-            match source.piece(self.version.size, number).await {
-                Ok(piece) => {
+            match source.read_chunk(self.version.size, chunk_index).await {
+                Ok(chunk) => {
                     self.source = Some(source);
-                    let begin = number * PIECE_BYTES as u64;
-                    let within = |at: u64| {
-                        usize::try_from(at.saturating_sub(begin)).unwrap_or(usize::MAX).min(piece.len())
+                    let chunk_start = chunk_index * PIECE_BYTES as u64;
+                    let offset_in_chunk = |at: u64| {
+                        usize::try_from(at.saturating_sub(chunk_start)).unwrap_or(usize::MAX).min(chunk.len())
                     };
-                    let part = piece.slice(within(self.range.start)..within(self.range.end));
+                    let part =
+                        chunk.slice(offset_in_chunk(self.range.start)..offset_in_chunk(self.range.end));
                     self.range.start += part.len() as u64;
                     return Ok(Some(part));
                 }
-                Err(why) => self.failures.push(format!("{}: {why}", source.node.short())),
+                Err(reason) => self.failures.push(format!("{}: {reason}", source.node.short())),
             }
         }
     }
 
-    /// The next node that has it from this piece on.
-    async fn open(&mut self, number: u64) -> Result<Source, String> {
+    /// Opens the object at the next node that has it, starting at `chunk_index`.
+    async fn open_next_source(&mut self, chunk_index: u64) -> Result<Source, String> {
         let end = self.range.end.div_ceil(PIECE_BYTES as u64);
-        while let Some(node) = self.nodes.pop_front() {
-            match self.ask(node, number..end).await {
+        while let Some(node) = self.candidates.pop_front() {
+            match self.open_source(node, chunk_index..end).await {
                 Ok(source) => return Ok(source),
-                Err(why) => {
-                    if node != self.driver.id() && matches!(why, SourceError::Absent | SourceError::Mismatch)
+                Err(reason) => {
+                    if node != self.driver.id()
+                        && matches!(reason, SourceError::Absent | SourceError::Mismatch)
                     {
                         self.absent_on.push(node);
                     }
-                    self.failures.push(format!("{}: {why}", node.short()));
+                    self.failures.push(format!("{}: {reason}", node.short()));
                 }
             }
         }
-        let why = self.failures.join("; ");
-        Err(format!("no node gives the object now: try again in a moment ({why})"))
+        let reason = self.failures.join("; ");
+        Err(format!("no node can currently provide the object: try again in a moment ({reason})"))
     }
 
-    async fn ask(&mut self, node: NodeId, pieces: Range<u64>) -> Result<Source, SourceError> {
+    async fn open_source(&mut self, node: NodeId, chunk_range: Range<u64>) -> Result<Source, SourceError> {
         let (place, upload) = (self.place.clone(), self.version.upload);
-        let (hashes, from) = if node == self.driver.id() {
+        let (hashes, stream) = if node == self.driver.id() {
             let reading = self.driver.files().read(place, upload).await.map_err(SourceError::Failed)?;
             let reading = reading.ok_or(SourceError::Absent)?;
-            (reading.hashes.clone(), From::Here(reading))
+            (reading.hashes.clone(), SourceStream::Local(reading))
         } else {
-            let request = Request { place, upload, ask: Ask::Give(pieces.start, pieces.end) };
+            let request =
+                Request { place, upload, kind: RequestKind::Get(chunk_range.start, chunk_range.end) };
             let net = self.driver.net();
-            let asking = async {
-                let (_, mut recv) = ask(net, node, &request).await?;
-                let answer: Answer =
-                    frame::read_head("an answer about an object", &mut recv, ANSWER_BYTES_MAX).await?;
-                std::io::Result::Ok((answer, recv))
+            let exchange = async {
+                let (_, mut recv) = send_request(net, node, &request).await?;
+                let response: ObjectResponse =
+                    frame::read_head("an object response", &mut recv, RESPONSE_BYTES_MAX).await?;
+                std::io::Result::Ok((response, recv))
             };
-            let asked = timeout(ANSWER_WITHIN, asking)
+            let result = timeout(RESPONSE_TIMEOUT, exchange)
                 .await
-                .map_err(|_| SourceError::Failed("it does not answer".to_owned()))?;
-            let (answer, recv) = asked.map_err(|e| SourceError::Failed(e.to_string()))?;
-            if let Some(why) = answer.failure {
-                return Err(if why == NOT_HERE { SourceError::Absent } else { SourceError::Failed(why) });
+                .map_err(|_| SourceError::Failed("timed out waiting for a response".to_owned()))?;
+            let (response, recv) = result.map_err(|e| SourceError::Failed(e.to_string()))?;
+            if let Some(reason) = response.failure {
+                return Err(if reason == UPLOAD_NOT_FOUND {
+                    SourceError::Absent
+                } else {
+                    SourceError::Failed(reason)
+                });
             }
-            (answer.hashes.map(Vec::from).unwrap_or_default().into(), From::There(recv))
+            (response.hashes.map(Vec::from).unwrap_or_default().into(), SourceStream::Remote(recv))
         };
-        let is_whole = hashes.len() as u64 == hashes_bytes(self.version.size);
-        if !is_whole || Hash::of(&hashes) != self.version.hash {
+        let has_all_hashes = hashes.len() as u64 == hashes_bytes(self.version.size);
+        if !has_all_hashes || Hash::of(&hashes) != self.version.hash {
             return Err(SourceError::Mismatch);
         }
-        Ok(Source { node, hashes, from })
+        Ok(Source { node, hashes, stream })
     }
 }
 
 impl Source {
-    /// A piece of an object of this length. One that comes from another node is the next after the last one.
-    async fn piece(&mut self, size: u64, number: u64) -> Result<Bytes, String> {
-        let recv = match &mut self.from {
-            From::Here(reading) => return reading.piece(number).await,
-            From::There(recv) => recv,
+    /// Reads one chunk of an object of `size` bytes. Chunks from a remote node must be read in order.
+    async fn read_chunk(&mut self, size: u64, chunk_index: u64) -> Result<Bytes, String> {
+        let recv = match &mut self.stream {
+            SourceStream::Local(reading) => return reading.piece(chunk_index).await,
+            SourceStream::Remote(recv) => recv,
         };
-        let mut piece = vec![0; piece_length(size, number)];
+        let mut chunk = vec![0; chunk_length(size, chunk_index)];
         let mut filled = 0;
-        while filled < piece.len() {
-            let read =
-                timeout(STALL, recv.read(&mut piece[filled..])).await.map_err(|_| "it sends nothing more")?;
+        while filled < chunk.len() {
+            let read = timeout(STALL_TIMEOUT, recv.read(&mut chunk[filled..]))
+                .await
+                .map_err(|_| "the transfer stalled")?;
             filled +=
-                read.map_err(|e| e.to_string())?.filter(|read| *read > 0).ok_or("it ended too early")?;
+                read.map_err(|e| e.to_string())?.filter(|read| *read > 0).ok_or("the stream ended early")?;
         }
-        if is_piece(&self.hashes, number, &piece) {
-            Ok(piece.into())
+        if chunk_matches_hash(&self.hashes, chunk_index, &chunk) {
+            Ok(chunk.into())
         } else {
-            Err("it sent other bytes than were written".to_owned())
+            Err("received a chunk with the wrong hash".to_owned())
         }
     }
 }

@@ -8,10 +8,10 @@ use orbweave_core::object::Version;
 use orbweave_model::NodeId;
 use tokio::sync::Semaphore;
 
-/// Concurrent downloads for all containers together. Each has a chunk in memory.
+/// Maximum number of concurrent downloads across all containers. Each holds one chunk in memory.
 const FETCHES_MAX: usize = 32;
 
-static FETCHES: Semaphore = Semaphore::const_new(FETCHES_MAX);
+static FETCH_PERMITS: Semaphore = Semaphore::const_new(FETCHES_MAX);
 
 impl Driver {
     /// Ensures that an object is durable on this node.
@@ -19,36 +19,37 @@ impl Driver {
         let ObjectFetch { workload, container, since, name, version, sources, .. } = fetch;
         let place = Place { workload, container, since };
         if self.files().claim(&place, version.upload)
-            && let Ok(Some(reading)) = self.files().read(place.clone(), version.upload).await
-            && reading.hash() == version.hash
+            && let Ok(Some(reader)) = self.files().read(place.clone(), version.upload).await
+            && reader.hash() == version.hash
         {
             return FetchOutcome::Stored;
         }
-        self.copy(&place, (name, version), &sources).await
+        self.download_to_disk(&place, (name, version), &sources).await
     }
 
-    /// Downloads and verifies an object: from `sources`, and then from other peers.
-    pub(super) async fn copy(
+    /// Downloads an object to this node's disk and verifies it. Tries `sources` first, then other peers.
+    pub(super) async fn download_to_disk(
         &self,
         place: &Place,
         (name, version): (String, Version),
         sources: &[NodeId],
     ) -> FetchOutcome {
-        let _permit = FETCHES.acquire().await;
+        let _permit = FETCH_PERMITS.acquire().await;
         let mut download = Download::new(self, (place.clone(), version), sources, 0..version.size);
         let copying = async {
-            // The index lists it, so it is within the container's limit.
-            let mut writing = self.files().begin(place.clone(), (version.upload, name), u64::MAX).await?;
-            while let Some(piece) = download.next().await? {
-                writing = writing.write(piece).await?;
+            // The object is in the index, so it already fits within the container's size limit.
+            let mut writer =
+                self.files().create_writer(place.clone(), (version.upload, name), u64::MAX).await?;
+            while let Some(chunk) = download.next_chunk().await? {
+                writer = writer.write(chunk).await?;
             }
-            writing.finish().await
+            writer.finish().await
         };
         match copying.await {
             // The download verified each chunk against the version's hash.
             Ok(_) => FetchOutcome::Stored,
-            Err(why) => {
-                tracing::debug!("cannot copy an object of {}: {why}", place.workload);
+            Err(reason) => {
+                tracing::debug!("cannot copy an object of {}: {reason}", place.workload);
                 FetchOutcome::Failed { absent_on: download.absent_on }
             }
         }

@@ -1,8 +1,8 @@
-//! Containers of objects. [`orbweave_core::object`] decides; this module has the files, the transfers between
-//! nodes, and the task that repairs and deletes.
+//! Object containers stored in the mesh. [`orbweave_core::object`] makes the decisions; this module
+//! implements file storage, transfers between nodes, and the task that repairs and deletes copies.
 //!
-//! Objects are plain files rather than iroh-blobs blobs: each is deleted individually, and a full disk cannot
-//! damage an index.
+//! Objects are plain files rather than iroh-blobs blobs, so each can be deleted individually and a full disk
+//! cannot damage an index.
 
 mod container;
 mod download;

@@ -1,6 +1,9 @@
-//! What other nodes ask of the objects here.
+//! Serves other nodes' requests for the objects on this node.
 
-use super::wire::{ANSWER_BYTES_MAX, Answer, Ask, NOT_HERE, REQUEST_BYTES_MAX, Request, STALL, write_head};
+use super::wire::{
+    ObjectResponse, REQUEST_BYTES_MAX, RESPONSE_BYTES_MAX, Request, RequestKind, STALL_TIMEOUT,
+    UPLOAD_NOT_FOUND, write_head,
+};
 use crate::Driver;
 use crate::files::Place;
 use futures::{StreamExt, stream};
@@ -15,82 +18,97 @@ use std::sync::Arc;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
-/// Requests that are served concurrently. Each has a chunk in memory.
-const SERVES_MAX: usize = 512;
+/// Maximum number of requests served concurrently. Each holds one chunk in memory.
+const CONCURRENT_REQUESTS_MAX: usize = 512;
 
-static SERVES: Semaphore = Semaphore::const_new(SERVES_MAX);
+static REQUEST_PERMITS: Semaphore = Semaphore::const_new(CONCURRENT_REQUESTS_MAX);
 
 impl Driver {
-    /// Serves a member's request. `share` limits the concurrent requests of that member.
-    pub async fn serve(&self, peer: NodeId, share: Arc<Semaphore>, mut send: SendStream, recv: RecvStream) {
-        let served = timeout(UPLOAD_TIME_MAX, answer(self, share, &mut send, recv)).await;
+    /// Serves one request from a peer. `peer_permits` limits that peer's concurrent requests.
+    pub async fn serve(
+        &self,
+        peer: NodeId,
+        peer_permits: Arc<Semaphore>,
+        mut send: SendStream,
+        recv: RecvStream,
+    ) {
+        let served = timeout(UPLOAD_TIME_MAX, handle_request(self, peer_permits, &mut send, recv)).await;
         if let Err(error) = served.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())) {
-            tracing::debug!(peer = %peer.short(), %error, "an object was not served");
+            tracing::debug!(peer = %peer.short(), %error, "failed to serve an object request");
             send.reset(0);
         }
     }
 }
 
-async fn answer(
+async fn handle_request(
     driver: &Driver,
-    share: Arc<Semaphore>,
+    peer_permits: Arc<Semaphore>,
     send: &mut SendStream,
     mut recv: RecvStream,
 ) -> io::Result<()> {
-    let asked = frame::read_head("a request for an object", &mut recv, REQUEST_BYTES_MAX);
-    let Request { place, upload, ask } = timeout(STALL, asked).await??;
-    let (Ok(_any), Ok(_peer)) = (SERVES.try_acquire(), share.try_acquire_owned()) else {
-        return finish(send, &Answer::failure("it is busy with other objects")).await;
+    let read_request = frame::read_head("a request for an object", &mut recv, REQUEST_BYTES_MAX);
+    let Request { place, upload, kind } = timeout(STALL_TIMEOUT, read_request).await??;
+    let (Ok(_global_permit), Ok(_peer_permit)) =
+        (REQUEST_PERMITS.try_acquire(), peer_permits.try_acquire_owned())
+    else {
+        return send_final_response(
+            send,
+            &ObjectResponse::failure("the node is serving too many object requests"),
+        )
+        .await;
     };
     let files = driver.files();
-    match ask {
-        Ask::Have => {
-            let missing = (!files.has(&place, upload)).then(|| Answer::failure(NOT_HERE));
-            finish(send, &missing.unwrap_or_default()).await
+    match kind {
+        RequestKind::Exists => {
+            let missing = (!files.has(&place, upload)).then(|| ObjectResponse::failure(UPLOAD_NOT_FOUND));
+            send_final_response(send, &missing.unwrap_or_default()).await
         }
-        Ask::Keep(name) => {
-            let kept = match bytes_max(driver, &place).await {
-                Some(bytes_max) => files.keep(place, (upload, name), chunks(recv), bytes_max).await,
-                None => Err("this node does not keep the container".to_owned()),
+        RequestKind::Put(name) => {
+            let stored = match container_size_limit(driver, &place).await {
+                Some(bytes_max) => files.keep(place, (upload, name), body_chunks(recv), bytes_max).await,
+                None => Err("this node does not store the container".to_owned()),
             };
-            let hash = kept.map(|hash| Answer { hash: Some(hash), ..Answer::default() });
-            finish(send, &hash.unwrap_or_else(Answer::failure)).await
+            let hash = stored.map(|hash| ObjectResponse { hash: Some(hash), ..ObjectResponse::default() });
+            send_final_response(send, &hash.unwrap_or_else(ObjectResponse::failure)).await
         }
-        Ask::Give(from, to) => {
-            let reading = match files.read(place, upload).await {
-                Ok(Some(reading)) => reading,
-                Ok(None) => return finish(send, &Answer::failure(NOT_HERE)).await,
-                Err(why) => return finish(send, &Answer::failure(why)).await,
+        RequestKind::Get(from, to) => {
+            let reader = match files.read(place, upload).await {
+                Ok(Some(reader)) => reader,
+                Ok(None) => {
+                    return send_final_response(send, &ObjectResponse::failure(UPLOAD_NOT_FOUND)).await;
+                }
+                Err(reason) => return send_final_response(send, &ObjectResponse::failure(reason)).await,
             };
-            let hashes = Some(reading.hashes.to_vec().into());
-            write_head(send, &Answer { hashes, ..Answer::default() }, ANSWER_BYTES_MAX).await?;
-            for number in from..to.min(reading.pieces()) {
-                let piece = reading.piece(number).await.map_err(io::Error::other)?;
-                // Whoever reads may do so as slowly as its own reader.
-                send.write_chunk(piece).await?;
+            let hashes = Some(reader.hashes.to_vec().into());
+            write_head(send, &ObjectResponse { hashes, ..ObjectResponse::default() }, RESPONSE_BYTES_MAX)
+                .await?;
+            for chunk_index in from..to.min(reader.pieces()) {
+                let chunk = reader.piece(chunk_index).await.map_err(io::Error::other)?;
+                // No timeout: the peer may read as slowly as its own consumer does.
+                send.write_chunk(chunk).await?;
             }
             send.finish()
         }
     }
 }
 
-async fn finish(send: &mut SendStream, answer: &Answer) -> io::Result<()> {
-    write_head(send, answer, ANSWER_BYTES_MAX).await?;
+async fn send_final_response(send: &mut SendStream, response: &ObjectResponse) -> io::Result<()> {
+    write_head(send, response, RESPONSE_BYTES_MAX).await?;
     send.finish()
 }
 
-/// The limit of a container whose uploads this node accepts. None if it accepts none.
-async fn bytes_max(driver: &Driver, place: &Place) -> Option<u64> {
+/// Returns the size limit of a container, or `None` if this node does not accept uploads for it.
+async fn container_size_limit(driver: &Driver, place: &Place) -> Option<u64> {
     let Place { workload, container, since } = place.clone();
     let limit = move |node: &Node| {
         let report = node.container(&workload, &container)?;
         report.bytes_max.filter(|_| report.since == Some(since) && node.holds_objects(&workload))
     };
-    driver.ask(limit).await?
+    driver.query_node(limit).await?
 }
 
-/// The body that a peer sends.
-fn chunks(recv: RecvStream) -> Chunks {
+/// Returns the request body that a peer sends, as a stream of chunks.
+fn body_chunks(recv: RecvStream) -> Chunks {
     let next = |mut recv| async move {
         let chunk = frame::read_chunk(&mut recv).await.map_err(|e| e.to_string())?;
         Ok(chunk.map(|chunk| (chunk.into(), recv)))

@@ -1,8 +1,8 @@
-//! Compares the objects on this node's disk with the indexes: copies those that a voter lacks, and deletes those
-//! that are no longer needed here. [`ObjectEntry::verdict`] decides.
+//! Compares the objects on this node's disk with the container indexes. Copies missing objects if this node
+//! is a voter, and deletes unneeded ones. [`ObjectEntry::verdict`] makes the decisions.
 
 use super::index::Index;
-use super::wire::has;
+use super::wire::node_has_upload;
 use crate::Driver;
 use crate::files::Place;
 use futures::{TryStreamExt, future, stream};
@@ -17,43 +17,46 @@ use std::time::{Duration, Instant};
 use tokio::sync::Semaphore;
 use tokio::task::JoinHandle;
 
-/// How often due containers are looked for.
-const LOOK: Duration = Duration::from_secs(2);
-/// The pause between two sweeps of a container: at least this, and `REST` times the duration of the last one.
-const EVERY: Duration = Duration::from_secs(60);
-const REST: u32 = 100;
-/// The pause after an incomplete sweep.
-const AGAIN: Duration = Duration::from_secs(10);
-/// The pause while a replaced voter still has objects, as a multiple of the last sweep's duration.
-const REST_REPLACED: u32 = 10;
-/// Containers that are swept concurrently.
+/// Interval between checks for containers that are due for a sweep.
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
+/// Minimum delay between two sweeps of a container. The delay is also at least `DELAY_FACTOR` times the
+/// duration of the previous sweep.
+const SWEEP_INTERVAL_MIN: Duration = Duration::from_secs(60);
+const DELAY_FACTOR: u32 = 100;
+/// Delay before retrying an incomplete sweep.
+const RETRY_DELAY: Duration = Duration::from_secs(10);
+/// Delay between sweeps while a replaced voter still has objects, as a multiple of the previous sweep's
+/// duration.
+const REPLACED_DELAY_FACTOR: u32 = 10;
+/// Maximum number of containers swept concurrently.
 const SWEEPS_MAX: usize = 4;
-/// Objects of one container that are checked concurrently.
+/// Maximum number of objects checked concurrently per container.
 const CHECKS_MAX: usize = 16;
 
-/// This node's relation to a container.
+/// This node's role for a container.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Role {
-    /// It votes, so it needs every object.
+    /// The node is a voter, and needs every object.
     Voter,
-    /// It is a future or previous voter, and retains its copies.
+    /// The node is a future or previous voter, and retains its copies.
     Holder,
-    /// Other nodes hold the container now.
+    /// The node has been replaced by other voters.
     Replaced,
     /// The container was deleted with its data.
     Deleted,
 }
 
 /// The core's view of a container.
-struct State {
+struct ContainerState {
     role: Role,
     report: ContainerReport,
     quorum: Option<UploadQuorum>,
     wall: Wall,
 }
 
-/// None if the workload's specification has not arrived yet.
-fn state(node: &Node, place: &Place, wall: Wall) -> Option<State> {
+/// Reads a container's state from the core. Returns `None` if the workload's specification has not arrived
+/// yet.
+fn container_state(node: &Node, place: &Place, wall: Wall) -> Option<ContainerState> {
     let report = node.container(&place.workload, &place.container)?;
     let role = if report.since != Some(place.since) {
         Role::Deleted
@@ -64,10 +67,16 @@ fn state(node: &Node, place: &Place, wall: Wall) -> Option<State> {
     } else {
         Role::Replaced
     };
-    Some(State { role, report, quorum: node.upload_quorum(&place.workload), wall: node.corrected(wall) })
+    Some(ContainerState {
+        role,
+        report,
+        quorum: node.upload_quorum(&place.workload),
+        wall: node.corrected(wall),
+    })
 }
 
-/// The containers with data on which this node votes, including those that no manifest names any more.
+/// Returns the containers with data for which this node is a voter, including those that have been removed
+/// from their manifest.
 fn stored_containers(node: &Node) -> Vec<(WorkloadName, String)> {
     let groups = node.voter_groups().into_iter().filter(|group| node.holds_objects(&group.workload));
     let containers = groups.flat_map(|group| {
@@ -77,37 +86,38 @@ fn stored_containers(node: &Node) -> Vec<(WorkloadName, String)> {
     containers.collect()
 }
 
-/// The last sweep of a container.
-struct Swept {
-    at: Instant,
-    /// The pause until the next one.
-    rest: Duration,
+/// The result of a container's most recent sweep.
+struct LastSweep {
+    finished_at: Instant,
+    /// Delay until the next sweep.
+    delay: Duration,
     role: Role,
 }
 
 impl Driver {
-    /// Sweeps until the node stops. A long repair of one container does not delay the others.
-    pub async fn watch(self) {
-        let mut swept: BTreeMap<Place, Swept> = BTreeMap::new();
-        let mut running: BTreeMap<Place, JoinHandle<Swept>> = BTreeMap::new();
+    /// Sweeps containers periodically until the node stops. A long repair of one container does not delay the
+    /// others.
+    pub async fn run_sweeper(self) {
+        let mut last_sweeps: BTreeMap<Place, LastSweep> = BTreeMap::new();
+        let mut running: BTreeMap<Place, JoinHandle<LastSweep>> = BTreeMap::new();
         let permits = Arc::new(Semaphore::new(SWEEPS_MAX));
         let (mut stored, mut refresh) = (Vec::new(), Instant::now());
         loop {
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
             if Instant::now() >= refresh {
-                stored = self.ask(stored_containers).await.unwrap_or_default();
-                refresh = Instant::now() + EVERY;
+                stored = self.query_node(stored_containers).await.unwrap_or_default();
+                refresh = Instant::now() + SWEEP_INTERVAL_MIN;
             }
-            let Some(roles) = self.roles(stored.clone()).await else { break };
+            let Some(roles) = self.container_roles(stored.clone()).await else { break };
             for (place, task) in running.extract_if(.., |_, task| task.is_finished()).collect::<Vec<_>>() {
-                swept.extend(task.await.ok().map(|ended| (place, ended)));
+                last_sweeps.extend(task.await.ok().map(|ended| (place, ended)));
             }
-            swept.retain(|place, _| roles.contains_key(place));
-            let is_crowded = self.files().is_crowded.swap(false, Relaxed);
+            last_sweeps.retain(|place, _| roles.contains_key(place));
+            let is_over_limit = self.files().is_over_limit.swap(false, Relaxed);
             let is_due = |place: &Place, role: Role| {
-                swept.get(place).is_none_or(|last| {
-                    let rest = if is_crowded { AGAIN.min(last.rest) } else { last.rest };
-                    last.at.elapsed() >= rest || last.role != role
+                last_sweeps.get(place).is_none_or(|last| {
+                    let delay = if is_over_limit { RETRY_DELAY.min(last.delay) } else { last.delay };
+                    last.finished_at.elapsed() >= delay || last.role != role
                 })
             };
             let due = roles.into_iter().filter(|(place, role)| is_due(place, *role));
@@ -124,43 +134,46 @@ impl Driver {
         running.values().for_each(JoinHandle::abort);
     }
 
-    async fn timed_sweep(&self, place: &Place, role: Role) -> Swept {
-        let begun = Instant::now();
-        let rest = match self.sweep(place).await {
-            Ok(()) if role == Role::Replaced => begun.elapsed() * REST_REPLACED,
-            Ok(()) => EVERY.max(begun.elapsed() * REST),
-            Err(why) => {
-                tracing::debug!("cannot check the objects of {}: {why}", place.workload);
-                AGAIN
+    async fn timed_sweep(&self, place: &Place, role: Role) -> LastSweep {
+        let started = Instant::now();
+        let delay = match self.sweep(place).await {
+            Ok(()) if role == Role::Replaced => started.elapsed() * REPLACED_DELAY_FACTOR,
+            Ok(()) => SWEEP_INTERVAL_MIN.max(started.elapsed() * DELAY_FACTOR),
+            Err(reason) => {
+                tracing::debug!("cannot check the objects of {}: {reason}", place.workload);
+                RETRY_DELAY
             }
         };
-        Swept { at: Instant::now(), rest, role }
+        LastSweep { finished_at: Instant::now(), delay, role }
     }
 
-    /// The containers on which this node votes or of which it has files. None if the node is stopping.
-    async fn roles(&self, stored: Vec<(WorkloadName, String)>) -> Option<BTreeMap<Place, Role>> {
-        let (held, wall) = (self.files().places(), self.host().wall());
+    /// Returns this node's role for each container that it votes on or has files of. Returns `None` if the
+    /// node is stopping.
+    async fn container_roles(&self, stored: Vec<(WorkloadName, String)>) -> Option<BTreeMap<Place, Role>> {
+        let (on_disk, wall) = (self.files().places(), self.host().wall_time());
         let roles = move |node: &Node| {
-            let kept =
+            let voted_on =
                 node.kept_containers().into_iter().chain(stored).filter_map(|(workload, container)| {
                     let report =
                         node.container(&workload, &container).filter(|report| report.is_kept_here)?;
                     Some(Place { workload, container, since: report.since? })
                 });
-            let role = |place: Place| state(node, &place, wall).map(|state| (place, state.role));
-            kept.chain(held).filter_map(role).collect()
+            let role = |place: Place| container_state(node, &place, wall).map(|state| (place, state.role));
+            voted_on.chain(on_disk).filter_map(role).collect()
         };
-        self.ask(roles).await
+        self.query_node(roles).await
     }
 
     /// Repairs and cleans one container. An error means that the sweep is incomplete.
     pub async fn sweep(&self, place: &Place) -> Result<(), String> {
-        let (begun, wall, asked) = (Instant::now(), self.host().wall(), place.clone());
-        let Some(state) = self.ask(move |node| state(node, &asked, wall)).await.flatten() else {
+        let (started, wall, queried_place) = (Instant::now(), self.host().wall_time(), place.clone());
+        let Some(state) =
+            self.query_node(move |node| container_state(node, &queried_place, wall)).await.flatten()
+        else {
             return Ok(());
         };
         let index = Index::new(self, place.workload.clone(), &place.container);
-        let sweep = Sweep { driver: self, place, state, index, begun };
+        let sweep = Sweep { driver: self, place, state, index, started };
         let (current, missing) = match sweep.state.role {
             Role::Deleted => return self.files().remove_all(place.clone()).await,
             Role::Voter => sweep.repair().await?,
@@ -168,35 +181,37 @@ impl Driver {
         };
         let others = self.files().uploads(place).into_iter().filter(|upload| !current.contains(upload));
         let others: Vec<Result<_, String>> = others.map(Ok).collect();
-        stream::iter(others).try_for_each_concurrent(CHECKS_MAX, |upload| sweep.check(upload)).await?;
-        if missing == 0 { Ok(()) } else { Err(format!("{missing} objects cannot be copied now")) }
+        stream::iter(others)
+            .try_for_each_concurrent(CHECKS_MAX, |upload| sweep.remove_if_unneeded(upload))
+            .await?;
+        if missing == 0 { Ok(()) } else { Err(format!("{missing} objects cannot currently be copied")) }
     }
 }
 
 struct Sweep<'a> {
     driver: &'a Driver,
     place: &'a Place,
-    state: State,
+    state: ContainerState,
     index: Index,
-    /// A time before `state` was read.
-    begun: Instant,
+    /// A time just before `state` was read.
+    started: Instant,
 }
 
 impl Sweep<'_> {
-    /// Copies the objects that this node lacks. Returns all current uploads, and the number of failures that a
-    /// prompt retry may fix.
+    /// Copies the objects that this node lacks. Returns the IDs of all current uploads, and the number of
+    /// failures that a prompt retry may fix.
     async fn repair(&self) -> Result<(BTreeSet<UploadId>, usize), String> {
         let (mut current, mut missing, mut after) = (BTreeSet::new(), 0, None);
         let voters = &self.state.report.voters;
         loop {
-            let (names, next) = self.index.names(after).await.map_err(|e| e.to_string())?;
+            let (names, next) = self.index.list_names(after).await.map_err(|e| e.to_string())?;
             let entries = self.index.entries(names.clone()).await.map_err(|e| e.to_string())?;
             for (name, ObjectEntry { current: version, .. }) in names.into_iter().zip(entries) {
                 let Some(version) = version else { continue };
                 current.insert(version.upload);
                 if !self.driver.files().has(self.place, version.upload)
                     && let FetchOutcome::Failed { absent_on } =
-                        self.driver.copy(self.place, (name, version), voters).await
+                        self.driver.download_to_disk(self.place, (name, version), voters).await
                 {
                     let may_have = |node: &NodeId| *node != self.driver.id() && !absent_on.contains(node);
                     missing += usize::from(voters.iter().any(may_have));
@@ -209,30 +224,31 @@ impl Sweep<'_> {
         }
     }
 
-    /// Deletes an upload unless it is needed here.
-    async fn check(&self, upload: UploadId) -> Result<(), String> {
+    /// Deletes an upload from this node unless it is still needed.
+    async fn remove_if_unneeded(&self, upload: UploadId) -> Result<(), String> {
         let (files, place) = (self.driver.files(), self.place.clone());
-        let Some(reading) = files.read(place.clone(), upload).await? else { return Ok(()) };
-        let name = reading.name.clone();
-        drop(reading);
+        let Some(reader) = files.read(place.clone(), upload).await? else { return Ok(()) };
+        let name = reader.name.clone();
+        drop(reader);
         let entry = self.index.entry(name.clone()).await.map_err(|e| e.to_string())?;
         let is_needed = match entry.verdict(upload, self.state.wall) {
             Verdict::UnderWay => true,
             Verdict::Late => {
                 let abandon = vec![(name, ObjectChange::Abandon(upload))];
-                return self.index.change(abandon).await.map_err(|e| e.to_string());
+                return self.index.apply_changes(abandon).await.map_err(|e| e.to_string());
             }
             Verdict::Current => self.state.role != Role::Replaced || !self.is_on_quorum(upload).await,
             Verdict::Unnamed => files.unnamed_for(&place, upload) < self.state.report.read_time,
         };
-        if is_needed { Ok(()) } else { files.remove_unclaimed(place, upload, self.begun).await }
+        if is_needed { Ok(()) } else { files.remove_unclaimed(place, upload, self.started).await }
     }
 
-    /// Whether a quorum of the current voters confirms having an upload.
+    /// Returns whether a quorum of the current voters confirms having an upload.
     async fn is_on_quorum(&self, upload: UploadId) -> bool {
         let Some(quorum) = &self.state.quorum else { return false };
-        let asked = quorum.voters.iter().map(|node| has(self.driver.net(), *node, self.place, upload));
-        let answers = quorum.voters.iter().zip(future::join_all(asked).await);
-        quorum.is_met_by(&answers.filter(|(_, has)| *has).map(|(node, _)| *node).collect::<Vec<_>>())
+        let checks =
+            quorum.voters.iter().map(|node| node_has_upload(self.driver.net(), *node, self.place, upload));
+        let responses = quorum.voters.iter().zip(future::join_all(checks).await);
+        quorum.is_met_by(&responses.filter(|(_, has)| *has).map(|(node, _)| *node).collect::<Vec<_>>())
     }
 }

@@ -1,7 +1,7 @@
-//! Sends the bytes of an object to the nodes of an [`UploadQuorum`], at the speed of a quorum. A node that falls
-//! behind is dropped, and copies the object later.
+//! Uploads an object to the nodes of an [`UploadQuorum`], paced by the fastest quorum. A node that falls
+//! behind is dropped from the upload and copies the object later.
 
-use super::wire::{ANSWER_BYTES_MAX, Answer, Ask, Request, STALL, ask};
+use super::wire::{ObjectResponse, RESPONSE_BYTES_MAX, Request, RequestKind, STALL_TIMEOUT, send_request};
 use crate::Driver;
 use crate::files::Place;
 use bytes::Bytes;
@@ -17,188 +17,200 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
-/// Chunks that are queued for one voter.
-const PIECES_AHEAD: usize = 4;
-/// Chunks that are queued for one learner. An upload never waits for a learner, so its queue is longer.
-const LEARNER_PIECES_AHEAD: usize = 16;
-/// The total time that an upload waits for voters that are slower than a quorum.
+/// Maximum number of chunks queued for one voter.
+const VOTER_QUEUE_CHUNKS: usize = 4;
+/// Maximum number of chunks queued for one learner. An upload never waits for a learner, so this queue is
+/// longer.
+const LEARNER_QUEUE_CHUNKS: usize = 16;
+/// Maximum total time that an upload waits for voters that are slower than the quorum.
 const LAG_MAX: Duration = Duration::from_secs(1);
 /// The timeout for making an upload durable.
-const STORED_WITHIN: Duration = Duration::from_secs(30);
-/// The timeout for the reason why a node stopped reading.
-const REASON_WITHIN: Duration = Duration::from_secs(1);
+const PERSIST_TIMEOUT: Duration = Duration::from_secs(30);
+/// Timeout for receiving the error response of a node that stopped reading an upload.
+const ERROR_RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// An upload in progress. If it is dropped before its end, the nodes discard it.
+/// An upload in progress. If dropped before it is finished, the receiving nodes discard the data.
 pub struct Upload {
     quorum: UploadQuorum,
-    /// The nodes on which it is durable.
+    /// The nodes on which the upload is durable.
     holders: Vec<NodeId>,
     voters: Vec<Target>,
     learners: Vec<Target>,
-    lag: Duration,
-    /// Why voters dropped out.
+    lag_budget: Duration,
+    /// The reasons why voters were dropped from the upload.
     failures: BTreeSet<String>,
 }
 
-/// A node that receives it.
+/// A node that is receiving an upload.
 struct Target {
     node: NodeId,
-    /// An empty chunk marks the end.
-    pieces: mpsc::Sender<Bytes>,
-    stored: JoinHandle<Result<Hash, String>>,
+    /// Queue of chunks to send. An empty chunk marks the end.
+    chunk_sender: mpsc::Sender<Bytes>,
+    task: JoinHandle<Result<Hash, String>>,
 }
 
 impl Upload {
     /// Starts sending to all nodes of the quorum except `holders`, which have the upload already.
-    pub fn begin(
+    pub fn start(
         driver: &Driver,
         (place, upload, name): (&Place, UploadId, &str),
         (quorum, holders): (UploadQuorum, Vec<NodeId>),
         bytes_max: u64,
     ) -> Self {
-        let target = |node: NodeId, ahead: usize| {
-            let (pieces, receiver) = mpsc::channel(ahead);
+        let target = |node: NodeId, queue_len: usize| {
+            let (chunk_queue, receiver) = mpsc::channel(queue_len);
             let (driver, place, name) = (driver.clone(), place.clone(), name.to_owned());
-            let stored = tokio::spawn(async move {
+            let task = tokio::spawn(async move {
                 if node == driver.id() {
-                    let chunks = stream::try_unfold(receiver, |mut pieces| async move {
-                        let piece = next(&mut pieces).await?;
-                        Ok(piece.map(|piece| (piece, pieces)))
+                    let chunks = stream::try_unfold(receiver, |mut chunk_queue| async move {
+                        let chunk = next_chunk(&mut chunk_queue).await?;
+                        Ok(chunk.map(|chunk| (chunk, chunk_queue)))
                     });
                     return driver.files().keep(place, (upload, name), chunks.boxed(), bytes_max).await;
                 }
-                let request = Request { place, upload, ask: Ask::Keep(name) };
-                send(&driver, node, &request, receiver).await
+                let request = Request { place, upload, kind: RequestKind::Put(name) };
+                send_to_node(&driver, node, &request, receiver).await
             });
-            Target { node, pieces, stored }
+            Target { node, chunk_sender: chunk_queue, task }
         };
-        let targets = |nodes: &[NodeId], ahead| {
-            nodes.iter().filter(|node| !holders.contains(node)).map(|node| target(*node, ahead)).collect()
+        let targets = |nodes: &[NodeId], queue_len| {
+            nodes.iter().filter(|node| !holders.contains(node)).map(|node| target(*node, queue_len)).collect()
         };
-        let voters = targets(&quorum.voters, PIECES_AHEAD);
-        let learners = targets(&quorum.learners, LEARNER_PIECES_AHEAD);
-        Self { quorum, holders, voters, learners, lag: LAG_MAX, failures: BTreeSet::new() }
+        let voters = targets(&quorum.voters, VOTER_QUEUE_CHUNKS);
+        let learners = targets(&quorum.learners, LEARNER_QUEUE_CHUNKS);
+        Self { quorum, holders, voters, learners, lag_budget: LAG_MAX, failures: BTreeSet::new() }
     }
 
-    /// Whether the holders and the voters that keep up are a quorum.
-    fn is_on_track(&self) -> bool {
+    /// Returns whether the holders and the voters that are keeping up form a quorum.
+    fn has_quorum(&self) -> bool {
         let voters = self.voters.iter().map(|target| target.node);
         self.quorum.is_met_by(&voters.chain(self.holders.iter().copied()).collect::<Vec<_>>())
     }
 
     /// Sends the next chunk.
-    pub async fn send(&mut self, piece: &Bytes) -> Result<(), StoreError> {
-        self.learners.retain(|learner| learner.pieces.try_send(piece.clone()).is_ok());
+    pub async fn send(&mut self, chunk: &Bytes) -> Result<(), StoreError> {
+        self.learners.retain(|learner| learner.chunk_sender.try_send(chunk.clone()).is_ok());
         let voters = std::mem::take(&mut self.voters).into_iter();
-        let mut sending: FuturesUnordered<_> = voters.map(|target| target.take(piece.clone())).collect();
+        let mut sending: FuturesUnordered<_> = voters.map(|target| target.enqueue(chunk.clone())).collect();
         loop {
-            let (is_enough, begun) = (self.is_on_track(), Instant::now());
-            match timeout(if is_enough { self.lag } else { STALL }, sending.next()).await {
+            let (has_quorum, started) = (self.has_quorum(), Instant::now());
+            match timeout(if has_quorum { self.lag_budget } else { STALL_TIMEOUT }, sending.next()).await {
                 Ok(Some(Ok(target))) => self.voters.push(target),
-                Ok(Some(Err(why))) => self.note(why),
+                Ok(Some(Err(reason))) => self.record_failure(reason),
                 Ok(None) => break,
                 Err(_) => {
-                    self.note("it is too slow");
+                    self.record_failure("a voter is too slow");
                     break;
                 }
             }
-            if is_enough {
-                self.lag = self.lag.saturating_sub(begun.elapsed());
+            if has_quorum {
+                self.lag_budget = self.lag_budget.saturating_sub(started.elapsed());
             }
         }
-        if self.is_on_track() { Ok(()) } else { Err(self.failure()) }
+        if self.has_quorum() { Ok(()) } else { Err(self.no_quorum_error()) }
     }
 
-    /// Ends the upload, and waits until it is durable on a quorum with this hash. Returns the nodes that have it.
+    /// Finishes the upload, and waits until a quorum has persisted it with the given hash. Returns the nodes
+    /// that have it.
     pub async fn finish(mut self, hash: Hash) -> Result<Vec<NodeId>, StoreError> {
-        // In tasks, so that slower nodes still complete it after this returns.
-        let end = |target: Target| tokio::spawn(target.end());
+        // Spawn tasks, so that slower nodes still complete the upload after this function returns.
+        let end = |target: Target| tokio::spawn(target.finish());
         let learners: Vec<_> = std::mem::take(&mut self.learners).into_iter().map(end).collect();
         let mut ending: FuturesUnordered<_> = std::mem::take(&mut self.voters).into_iter().map(end).collect();
         while !self.quorum.is_met_by(&self.holders) {
-            match timeout(STORED_WITHIN, ending.next()).await {
+            match timeout(PERSIST_TIMEOUT, ending.next()).await {
                 Ok(Some(ended)) => match ended.map_err(|e| e.to_string()).flatten() {
-                    Ok((node, theirs)) if theirs == hash => self.holders.push(node),
-                    Ok(_) => self.note("other bytes arrived than were sent"),
-                    Err(why) => self.note(why),
+                    Ok((node, remote_hash)) if remote_hash == hash => self.holders.push(node),
+                    Ok(_) => self.record_failure("a voter stored data with the wrong hash"),
+                    Err(reason) => self.record_failure(reason),
                 },
-                Ok(None) => return Err(self.failure()),
+                Ok(None) => return Err(self.no_quorum_error()),
                 Err(_) => {
-                    self.note("its disk does not answer");
-                    return Err(self.failure());
+                    self.record_failure("timed out waiting for a voter's disk");
+                    return Err(self.no_quorum_error());
                 }
             }
         }
         let others = ending.into_iter().chain(learners).filter_map(|task| task.now_or_never()?.ok()?.ok());
-        self.holders.extend(others.filter(|(_, theirs)| *theirs == hash).map(|(node, _)| node));
+        self.holders.extend(others.filter(|(_, remote_hash)| *remote_hash == hash).map(|(node, _)| node));
         Ok(self.holders)
     }
 
-    fn note(&mut self, why: impl Into<String>) {
-        self.failures.insert(why.into());
+    fn record_failure(&mut self, reason: impl Into<String>) {
+        self.failures.insert(reason.into());
     }
 
-    fn failure(&self) -> StoreError {
-        let why = self.failures.iter().map(String::as_str).collect::<Vec<_>>().join("; ");
+    fn no_quorum_error(&self) -> StoreError {
+        let reason = self.failures.iter().map(String::as_str).collect::<Vec<_>>().join("; ");
         StoreError::NotApplied(format!(
-            "not enough of the nodes that keep the container take the object, and nothing was written: {why}"
+            "too few of the container's voters accepted the object, so nothing was written: {reason}"
         ))
     }
 }
 
 impl Target {
-    async fn take(self, piece: Bytes) -> Result<Self, String> {
-        if self.pieces.send(piece).await.is_ok() { Ok(self) } else { Err(self.why().await) }
+    async fn enqueue(self, chunk: Bytes) -> Result<Self, String> {
+        if self.chunk_sender.send(chunk).await.is_ok() {
+            Ok(self)
+        } else {
+            Err(self.into_failure_reason().await)
+        }
     }
 
-    async fn end(self) -> Result<(NodeId, Hash), String> {
+    async fn finish(self) -> Result<(NodeId, Hash), String> {
         // If the queue is closed, the task has failed and returns the reason.
-        let _ = self.pieces.send(Bytes::new()).await;
-        Ok((self.node, self.stored.await.map_err(|e| e.to_string())??))
+        let _ = self.chunk_sender.send(Bytes::new()).await;
+        Ok((self.node, self.task.await.map_err(|e| e.to_string())??))
     }
 
-    async fn why(self) -> String {
-        let ended = self.stored.await.map_err(|e| e.to_string()).flatten();
-        ended.err().unwrap_or_else(|| "it ended too early".to_owned())
+    async fn into_failure_reason(self) -> String {
+        let ended = self.task.await.map_err(|e| e.to_string()).flatten();
+        ended.err().unwrap_or_else(|| "the transfer ended early".to_owned())
     }
 }
 
-/// The next piece; none at the end.
-async fn next(pieces: &mut mpsc::Receiver<Bytes>) -> Result<Option<Bytes>, String> {
-    let piece = pieces.recv().await.ok_or("the upload was given up")?;
-    Ok((!piece.is_empty()).then_some(piece))
+/// Receives the next chunk from the queue, or `None` at the end of the upload.
+async fn next_chunk(chunk_queue: &mut mpsc::Receiver<Bytes>) -> Result<Option<Bytes>, String> {
+    let chunk = chunk_queue.recv().await.ok_or("the upload was aborted")?;
+    Ok((!chunk.is_empty()).then_some(chunk))
 }
 
-/// Sends an upload to another node; its hash there.
-async fn send(
+/// Sends an upload to another node, and returns the hash that the node computed.
+async fn send_to_node(
     driver: &Driver,
     node: NodeId,
     request: &Request,
-    mut pieces: mpsc::Receiver<Bytes>,
+    mut chunk_queue: mpsc::Receiver<Bytes>,
 ) -> Result<Hash, String> {
-    let (mut send, mut recv) = ask(driver.net(), node, request).await.map_err(|e| e.to_string())?;
+    let (mut send, mut recv) = send_request(driver.net(), node, request).await.map_err(|e| e.to_string())?;
     loop {
-        let piece = match next(&mut pieces).await {
-            Ok(piece) => piece,
-            Err(why) => {
+        let chunk = match next_chunk(&mut chunk_queue).await {
+            Ok(chunk) => chunk,
+            Err(reason) => {
                 send.reset(0);
-                return Err(why);
+                return Err(reason);
             }
         };
-        let Some(piece) = piece else { break };
-        let sent = timeout(STALL, frame::write_chunk(&mut send, &piece)).await;
+        let Some(chunk) = chunk else { break };
+        let sent = timeout(STALL_TIMEOUT, frame::write_chunk(&mut send, &chunk)).await;
         if let Err(error) = sent.map_err(std::io::Error::from).flatten() {
             send.reset(0);
-            let answer = timeout(REASON_WITHIN, answer(&mut recv)).await;
-            return Err(answer.ok().and_then(Result::err).unwrap_or_else(|| error.to_string()));
+            let response = timeout(ERROR_RESPONSE_TIMEOUT, read_upload_response(&mut recv)).await;
+            return Err(response.ok().and_then(Result::err).unwrap_or_else(|| error.to_string()));
         }
     }
     frame::close_body(&mut send, true).await.map_err(|e| e.to_string())?;
-    timeout(STORED_WITHIN, answer(&mut recv)).await.map_err(|_| "it does not answer")?
+    timeout(PERSIST_TIMEOUT, read_upload_response(&mut recv))
+        .await
+        .map_err(|_| "timed out waiting for a response")?
 }
 
-async fn answer(recv: &mut RecvStream) -> Result<Hash, String> {
-    let answer = frame::read_sole_head("an answer about an object", recv, ANSWER_BYTES_MAX).await;
-    let Answer { failure, hash, .. } = answer.map_err(|e| e.to_string())?;
-    if let Some(why) = failure { Err(why) } else { hash.ok_or_else(|| "it says nothing".to_owned()) }
+async fn read_upload_response(recv: &mut RecvStream) -> Result<Hash, String> {
+    let response = frame::read_sole_head("an object response", recv, RESPONSE_BYTES_MAX).await;
+    let ObjectResponse { failure, hash, .. } = response.map_err(|e| e.to_string())?;
+    if let Some(reason) = failure {
+        Err(reason)
+    } else {
+        hash.ok_or_else(|| "the response contains no hash".to_owned())
+    }
 }

@@ -1,4 +1,4 @@
-//! What nodes say to one another about the bytes of objects, a stream each: a request, and its answer.
+//! Wire protocol for transferring objects between nodes. Each stream carries one request and its response.
 
 use crate::files::{Place, hashes_bytes};
 use minicbor::bytes::ByteVec;
@@ -11,18 +11,18 @@ use std::io;
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// A request: names and numbers.
+/// Maximum size of an encoded request, which contains only names and numbers.
 pub const REQUEST_BYTES_MAX: usize = 4 * 1024;
-/// An answer has the hashes of a whole object at most.
-pub const ANSWER_BYTES_MAX: usize = hashes_bytes(OBJECT_BYTES_MAX) as usize + 1024;
-/// Who takes or sends nothing for so long is given up.
-pub const STALL: Duration = Duration::from_secs(10);
-/// The failure with which a node reports that it lacks an upload. Released nodes send this text.
-pub const NOT_HERE: &str = "it is not here";
-/// Bytes of objects yield to calls on the same link.
+/// Maximum size of an encoded response, which may contain the chunk hashes of a whole object.
+pub const RESPONSE_BYTES_MAX: usize = hashes_bytes(OBJECT_BYTES_MAX) as usize + 1024;
+/// Time after which a transfer is aborted if the peer makes no progress.
+pub const STALL_TIMEOUT: Duration = Duration::from_secs(10);
+/// Error message with which a node reports that it lacks an upload. Released versions send this exact text.
+pub const UPLOAD_NOT_FOUND: &str = "it is not here";
+/// Stream priority of object transfers, which is lower than that of calls on the same link.
 const PRIORITY: i32 = -1;
 
-/// What is asked of an upload.
+/// A request concerning one upload.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
 pub struct Request {
@@ -32,68 +32,75 @@ pub struct Request {
     /// The upload.
     #[n(1)]
     pub upload: UploadId,
-    /// What.
+    /// The requested operation.
     #[n(2)]
-    pub ask: Ask,
+    pub kind: RequestKind,
 }
 
-/// What is asked.
+/// The operation that a [`Request`] specifies.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
-pub enum Ask {
-    /// Keep what follows as a body: it is for the object of this name.
+pub enum RequestKind {
+    /// Stores the request body as an upload for the object with the given name.
     #[n(0)]
-    Keep(#[n(0)] String),
-    /// Give the pieces from this one on, before that one. They follow the answer.
+    Put(#[n(0)] String),
+    /// Fetches the chunks from the first index (inclusive) to the second (exclusive). They follow the
+    /// response header.
     #[n(1)]
-    Give(#[n(0)] u64, #[n(1)] u64),
-    /// Have you all of it?
+    Get(#[n(0)] u64, #[n(1)] u64),
+    /// Checks whether the node has the complete upload.
     #[n(2)]
-    Have,
+    Exists,
 }
 
-/// The answer.
+/// The response to a [`Request`].
 #[derive(Debug, Clone, PartialEq, Eq, Default, Encode, Decode)]
 #[cbor(map)]
-pub struct Answer {
-    /// Why not.
+pub struct ObjectResponse {
+    /// The error message, if the request failed.
     #[n(0)]
     pub failure: Option<String>,
-    /// To `Keep`: what is on the disk now.
+    /// For `Put`: the hash of the upload that was persisted.
     #[n(1)]
     pub hash: Option<Hash>,
-    /// To `Give`: the hashes of all pieces, one behind the other.
+    /// For `Get`: the concatenated hashes of all chunks.
     #[n(2)]
     pub hashes: Option<ByteVec>,
 }
 
-impl Answer {
-    /// Why not.
-    pub fn failure(why: impl Into<String>) -> Self {
-        Self { failure: Some(why.into()), ..Self::default() }
+impl ObjectResponse {
+    /// Creates an error response.
+    pub fn failure(reason: impl Into<String>) -> Self {
+        Self { failure: Some(reason.into()), ..Self::default() }
     }
 }
 
-/// Asks a node.
-pub async fn ask(net: &Net, node: NodeId, request: &Request) -> io::Result<(SendStream, RecvStream)> {
+/// Opens a stream to `node` and sends a request.
+pub async fn send_request(
+    net: &Net,
+    node: NodeId,
+    request: &Request,
+) -> io::Result<(SendStream, RecvStream)> {
     let (mut send, recv) = net.open(node, StreamKind::Object).await.map_err(io::Error::other)?;
     send.set_priority(PRIORITY);
     write_head(&mut send, request, REQUEST_BYTES_MAX).await?;
     Ok((send, recv))
 }
 
-/// Whether a node confirms that it has an upload.
-pub async fn has(net: &Net, node: NodeId, place: &Place, upload: UploadId) -> bool {
-    let asking = async {
-        let (_, mut recv) = ask(net, node, &Request { place: place.clone(), upload, ask: Ask::Have }).await?;
-        frame::read_sole_head::<Answer, _>("an answer about an object", &mut recv, ANSWER_BYTES_MAX).await
+/// Returns whether `node` confirms that it has an upload.
+pub async fn node_has_upload(net: &Net, node: NodeId, place: &Place, upload: UploadId) -> bool {
+    let exchange = async {
+        let (_, mut recv) =
+            send_request(net, node, &Request { place: place.clone(), upload, kind: RequestKind::Exists })
+                .await?;
+        frame::read_sole_head::<ObjectResponse, _>("an object response", &mut recv, RESPONSE_BYTES_MAX).await
     };
-    matches!(timeout(STALL, asking).await, Ok(Ok(Answer { failure: None, .. })))
+    matches!(timeout(STALL_TIMEOUT, exchange).await, Ok(Ok(ObjectResponse { failure: None, .. })))
 }
 
-/// Writes a request or an answer.
+/// Writes the header of a request or response.
 pub async fn write_head<T: Encode<()>>(send: &mut SendStream, head: &T, max: usize) -> io::Result<()> {
-    let bytes = frame::head_bytes(head, max).ok_or_else(|| io::Error::other("it is too long"))?;
-    timeout(STALL, send.write_all(&bytes)).await?
+    let bytes = frame::head_bytes(head, max).ok_or_else(|| io::Error::other("the header is too long"))?;
+    timeout(STALL_TIMEOUT, send.write_all(&bytes)).await?
 }
 
 #[cfg(test)]
@@ -102,29 +109,30 @@ mod tests {
     use data_encoding::HEXLOWER;
     use orbweave_model::{Wall, wire};
 
-    /// Pinned: nodes of other versions read it.
+    /// Pins the encoding, because nodes of other versions must be able to decode it.
     #[test]
-    fn requests_and_answers_have_the_bytes_that_they_always_had() {
-        let request = |ask| Request {
+    fn request_and_response_encoding_is_stable() {
+        let request = |kind| Request {
             place: Place { workload: "shop".parse().unwrap(), container: "images".into(), since: Wall(9) },
             upload: UploadId([7; 16]),
-            ask,
+            kind,
         };
         let place = "a3006473686f700166696d616765730209";
         let upload = "07".repeat(16);
-        for (ask, bytes) in [
-            (Ask::Keep("a.jpg".into()), "82008165612e6a7067"),
-            (Ask::Give(1, 3), "8201820103"),
-            (Ask::Have, "820280"),
+        for (kind, bytes) in [
+            (RequestKind::Put("a.jpg".into()), "82008165612e6a7067"),
+            (RequestKind::Get(1, 3), "8201820103"),
+            (RequestKind::Exists, "820280"),
         ] {
-            let request = request(ask);
+            let request = request(kind);
             let encoded = wire::encode(&request);
             assert_eq!(HEXLOWER.encode(&encoded), format!("a300{place}0150{upload}02{bytes}"));
             assert_eq!(wire::decode_open("a request", &encoded, REQUEST_BYTES_MAX), Ok(request));
         }
-        let answer = Answer { failure: None, hash: Some(Hash([8; 32])), hashes: Some(vec![1, 2].into()) };
+        let response =
+            ObjectResponse { failure: None, hash: Some(Hash([8; 32])), hashes: Some(vec![1, 2].into()) };
         let bytes = format!("a2015820{}02420102", "08".repeat(32));
-        assert_eq!(HEXLOWER.encode(&wire::encode(&answer)), bytes);
-        assert_eq!(HEXLOWER.encode(&wire::encode(&Answer::failure("no"))), "a100626e6f");
+        assert_eq!(HEXLOWER.encode(&wire::encode(&response)), bytes);
+        assert_eq!(HEXLOWER.encode(&wire::encode(&ObjectResponse::failure("no"))), "a100626e6f");
     }
 }

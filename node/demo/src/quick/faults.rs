@@ -1,13 +1,13 @@
-//! The two faults: a replica killed while it has a request in flight, and another one
-//! frozen and thawed; and what is left once all has settled.
+//! Injects the two faults of the short demo: kills a replica that has a request in flight, then freezes and
+//! thaws another. Also counts the replicas once the mesh has settled.
 
 use super::files::{REPLICAS, WORKLOAD};
 use super::load::Load;
-use super::outcome::{RECOVERY_MAX, first_of_replacement};
+use super::outcome::{RECOVERY_MAX, first_replacement_response};
 use crate::error::DemoError;
-use crate::fleet::{Fleet, POLL_PAUSE};
+use crate::fleet::{Fleet, POLL_INTERVAL};
 use crate::journal::Journal;
-use crate::show::{Show, now_ms};
+use crate::timeline::{Timeline, now_ms};
 use orbweave_api::event::EventKind;
 use orbweave_api::types::{InstanceView, Phase, Status};
 use orbweave_ingress::in_flight_key;
@@ -16,180 +16,196 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-/// How long a replica with a request in flight is looked for.
-const IN_FLIGHT_TIME_MAX: Duration = Duration::from_secs(5);
-/// Between two looks: far less than a request takes.
-const IN_FLIGHT_PAUSE: Duration = Duration::from_millis(2);
-/// The right number of replicas counts once it has stayed so long.
-const STEADY: Duration = Duration::from_secs(3);
-/// A node that does not answer a question by then is not asked on.
-const QUESTION_TIME_MAX: Duration = Duration::from_secs(2);
+/// Maximum time to wait for a replica to have a request in flight.
+const IN_FLIGHT_TIMEOUT: Duration = Duration::from_secs(5);
+/// Interval between polls for a request in flight. Much shorter than a request.
+const IN_FLIGHT_POLL_INTERVAL: Duration = Duration::from_millis(2);
+/// Time for which the replica count must stay correct to be considered settled.
+const STABLE_PERIOD: Duration = Duration::from_secs(3);
+/// Timeout of a query to a node's admin API.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The mesh under load, and who holds which slot.
-pub struct Scene<'s> {
+/// Injects faults into the mesh under load, and tracks the holder of each slot.
+pub struct FaultInjector<'s> {
     pub fleet: &'s mut Fleet,
-    pub show: &'s Show,
+    pub timeline: &'s Timeline,
     pub journal: &'s Journal,
     pub load: &'s Load,
     pub holders: BTreeMap<u32, NodeId>,
-    /// Slots that were replaced already.
+    /// Slots whose replica has already been replaced.
     pub replaced: BTreeSet<u32>,
-    /// The place of the node that requests go through.
-    pub entry: usize,
+    /// Index of the node whose ingress receives the requests.
+    pub ingress_node: usize,
 }
 
-/// A fault and the recovery from it.
+/// An injected fault and its recovery time.
 pub struct Fault {
-    /// To whom it happened.
+    /// The node that was killed or frozen.
     pub victim: NodeId,
-    /// When.
+    /// Time of the fault, in milliseconds since the Unix epoch.
     pub at_ms: u64,
-    /// How long it took until the replacement itself answered.
+    /// Time from the fault until the replacement replica first responded, or `None` if it did not respond in
+    /// time.
     pub failover_ms: Option<u64>,
 }
 
-impl Scene<'_> {
+impl FaultInjector<'_> {
     /// Kills (-9) a replica that has a request in flight, and waits for its replacement.
     pub async fn kill_one(&mut self) -> Result<Fault, DemoError> {
-        let (slot, victim, in_flight) = self.busy_replica().await?;
-        let Some(place) = self.fleet.index_of(victim) else { return Err(unknown(victim)) };
+        let (slot, victim, in_flight) = self.wait_for_busy_replica().await?;
+        let Some(index) = self.fleet.index_of(victim) else { return Err(unknown_node_error(victim)) };
         let at_ms = now_ms();
-        self.fleet.kill(place).await?;
-        let name = self.show.name_of(victim);
-        self.show.line(&format!("kill -9 {name}, which holds slot {slot} and has {in_flight} in flight"));
-        let failover_ms = self.replacement(slot, victim, at_ms).await;
-        self.leave_holder();
+        self.fleet.kill(index).await?;
+        let name = self.timeline.name_of(victim);
+        self.timeline.print_line(&format!(
+            "kill -9 {name}, which holds slot {slot} (requests in flight: {in_flight})"
+        ));
+        let failover_ms = self.wait_for_replacement(slot, victim, at_ms).await;
+        self.move_ingress_off_holder();
         Ok(Fault { victim, at_ms, failover_ms })
     }
 
-    /// Freezes (SIGSTOP) a replica for at least `span` and until it is replaced, and
+    /// Freezes a replica's node with SIGSTOP for at least `duration` and until the replica is replaced, then
     /// thaws it.
-    pub async fn freeze_one(&mut self, span: Duration) -> Result<Fault, DemoError> {
+    pub async fn freeze_one(&mut self, duration: Duration) -> Result<Fault, DemoError> {
         let healthy: BTreeSet<NodeId> = self.fleet.healthy().map(|(_, n)| n.id).collect();
-        let entry = self.fleet.nodes.get(self.entry).map(|n| n.id);
+        let entry = self.fleet.nodes.get(self.ingress_node).map(|n| n.id);
         let others = self.holders.iter().filter(|(_, id)| healthy.contains(id) && Some(**id) != entry);
-        // One that had its slot from the start, while there is one.
+        // Prefer a replica that has held its slot from the start.
         let Some((&slot, &victim)) = others.min_by_key(|(slot, _)| self.replaced.contains(*slot)) else {
-            return Err(unknown(NodeId([0; 32])));
+            return Err(unknown_node_error(NodeId([0; 32])));
         };
-        let Some(place) = self.fleet.index_of(victim) else { return Err(unknown(victim)) };
-        let (at_ms, thaw_at) = (now_ms(), Instant::now() + span);
-        self.fleet.freeze(place)?;
-        let name = self.show.name_of(victim);
-        self.show.line(&format!("freeze (SIGSTOP) {name}, which holds slot {slot}"));
-        let failover_ms = self.replacement(slot, victim, at_ms).await;
+        let Some(index) = self.fleet.index_of(victim) else { return Err(unknown_node_error(victim)) };
+        let (at_ms, thaw_at) = (now_ms(), Instant::now() + duration);
+        self.fleet.freeze(index)?;
+        let name = self.timeline.name_of(victim);
+        self.timeline.print_line(&format!("freeze (SIGSTOP) {name}, which holds slot {slot}"));
+        let failover_ms = self.wait_for_replacement(slot, victim, at_ms).await;
         sleep_until(thaw_at).await;
-        self.fleet.thaw(place)?;
-        self.show.line(&format!("thaw (SIGCONT) {name}"));
+        self.fleet.thaw(index)?;
+        self.timeline.print_line(&format!("thaw (SIGCONT) {name}"));
         Ok(Fault { victim, at_ms, failover_ms })
     }
 
-    /// Replicas that run, counted on each node by itself: once the number is right, all
-    /// nodes agree, and it has stayed so; or what it is when the ceiling is reached.
+    /// Returns the number of running replicas, as counted by each node locally, once it is correct, all nodes
+    /// agree, and it has been stable. On timeout, returns the last count.
     pub async fn settled_replicas(&self) -> u32 {
-        let until = Instant::now() + RECOVERY_MAX;
+        let deadline = Instant::now() + RECOVERY_MAX;
         let mut steady_since: Option<Instant> = None;
         let mut last = 0;
-        while Instant::now() < until {
-            let (running, agreed) = self.count().await;
+        while Instant::now() < deadline {
+            let (running, agreed) = self.count_replicas().await;
             last = running;
             if running == REPLICAS && agreed {
                 let since = *steady_since.get_or_insert_with(Instant::now);
-                if since.elapsed() >= STEADY {
-                    self.show.line(&format!("{running} replicas run, and it stays so"));
+                if since.elapsed() >= STABLE_PERIOD {
+                    self.timeline
+                        .print_line(&format!("{running} replicas are running, and the count is stable"));
                     return running;
                 }
             } else {
                 steady_since = None;
             }
-            sleep(POLL_PAUSE).await;
+            sleep(POLL_INTERVAL).await;
         }
-        self.show.line(&format!("{last} replicas run; it did not settle within {RECOVERY_MAX:?}"));
-        // The right number that did not stay is not the right number.
+        self.timeline.print_line(&format!(
+            "{last} replicas are running; the count did not settle within {RECOVERY_MAX:?}"
+        ));
+        // A correct count that was not stable is a failure.
         if last == REPLICAS && steady_since.is_none() { 0 } else { last }
     }
 
-    /// Waits until an original replica has a request in flight, by the count of the node
-    /// that sent it there.
-    async fn busy_replica(&self) -> Result<(u32, NodeId, u64), DemoError> {
-        let Some(entry) = self.fleet.nodes.get(self.entry) else { return Err(unknown(NodeId([0; 32]))) };
-        let until = Instant::now() + IN_FLIGHT_TIME_MAX;
-        while Instant::now() < until {
+    /// Waits until the ingress node reports a request in flight to an original replica. Returns that
+    /// replica's slot, node and number of requests.
+    async fn wait_for_busy_replica(&self) -> Result<(u32, NodeId, u64), DemoError> {
+        let Some(entry) = self.fleet.nodes.get(self.ingress_node) else {
+            return Err(unknown_node_error(NodeId([0; 32])));
+        };
+        let deadline = Instant::now() + IN_FLIGHT_TIMEOUT;
+        while Instant::now() < deadline {
             let status: Status = entry.client.get("/v1/status").await.map_err(DemoError::api(entry.name))?;
             let in_flight = |id: &NodeId| status.counters.get(&in_flight_key(*id)).copied().unwrap_or(0);
             let busiest = self.holders.iter().map(|(slot, id)| (in_flight(id), *slot, *id)).max();
             if let Some((count, slot, id)) = busiest.filter(|(count, ..)| *count > 0) {
                 return Ok((slot, id, count));
             }
-            sleep(IN_FLIGHT_PAUSE).await;
+            sleep(IN_FLIGHT_POLL_INTERVAL).await;
         }
         let what = "a request in flight at a replica".to_owned();
-        Err(DemoError::TooLate { what, within: IN_FLIGHT_TIME_MAX })
+        Err(DemoError::TooLate { what, within: IN_FLIGHT_TIMEOUT })
     }
 
-    /// Waits for the first answer of the replacement itself.
-    async fn replacement(&mut self, slot: u32, victim: NodeId, since_ms: u64) -> Option<u64> {
-        let until = Instant::now() + RECOVERY_MAX;
-        while Instant::now() < until {
-            let first = first_of_replacement(&self.load.exchanges(), slot, &victim.short(), since_ms);
+    /// Waits for the first response from the slot's replacement replica. Returns the milliseconds since
+    /// `since_ms`, or `None` on timeout.
+    async fn wait_for_replacement(&mut self, slot: u32, victim: NodeId, since_ms: u64) -> Option<u64> {
+        let deadline = Instant::now() + RECOVERY_MAX;
+        while Instant::now() < deadline {
+            let first = first_replacement_response(&self.load.exchanges(), slot, &victim.short(), since_ms);
             if let Some((at_ms, node)) = first {
                 let took_ms = at_ms - since_ms;
                 let new = self.fleet.nodes.iter().map(|n| n.id).find(|id| id.short() == node);
                 self.holders.extend(new.map(|id| (slot, id)));
                 self.replaced.insert(slot);
-                self.tell_noticed(victim, since_ms);
-                let name = new.map_or(node, |id| self.show.name_of(id));
-                let text = format!("slot {slot} answers from its replacement on {name}, {took_ms} ms after");
-                self.show.at(at_ms, "demo", &text);
+                self.print_detection_times(victim, since_ms);
+                let name = new.map_or(node, |id| self.timeline.name_of(id));
+                let text = format!(
+                    "the replacement of slot {slot} on {name} responded {took_ms} ms after the fault"
+                );
+                self.timeline.print_at(at_ms, "demo", &text);
                 return Some(took_ms);
             }
-            sleep(POLL_PAUSE / 5).await;
+            sleep(POLL_INTERVAL / 5).await;
         }
-        self.show.line(&format!("no replacement of slot {slot} answered within {RECOVERY_MAX:?}"));
+        self.timeline.print_line(&format!("no replacement of slot {slot} responded within {RECOVERY_MAX:?}"));
         None
     }
 
-    fn tell_noticed(&self, victim: NodeId, since_ms: u64) {
-        let about =
-            |kind| self.journal.first(|e| e.kind == kind && e.about == Some(victim) && e.at_ms >= since_ms);
+    fn print_detection_times(&self, victim: NodeId, since_ms: u64) {
+        let first_event = |kind| {
+            self.journal.find_earliest(|e| e.kind == kind && e.about == Some(victim) && e.at_ms >= since_ms)
+        };
         for (kind, word) in
-            [(EventKind::MemberSuspect, "suspected"), (EventKind::MemberDown, "held for dead")]
+            [(EventKind::MemberSuspect, "suspected"), (EventKind::MemberDown, "declared down")]
         {
-            if let Some(event) = about(kind) {
-                let (by, name) = (self.show.name_of(event.node), self.show.name_of(victim));
-                self.show.line(&format!("{name} was {word} by {by} {} ms after", event.at_ms - since_ms));
+            if let Some(event) = first_event(kind) {
+                let (by, name) = (self.timeline.name_of(event.node), self.timeline.name_of(victim));
+                self.timeline.print_line(&format!(
+                    "{name} was {word} by {by} {} ms after the fault",
+                    event.at_ms - since_ms
+                ));
             }
         }
     }
 
-    /// Requests move on when the replacement came to the node that they go through, if
-    /// another one holds no replica.
-    fn leave_holder(&mut self) {
+    /// Redirects requests to a node without a replica, if there is one and the replacement was placed on the
+    /// current ingress node.
+    fn move_ingress_off_holder(&mut self) {
         let holders: BTreeSet<NodeId> = self.holders.values().copied().collect();
-        if self.fleet.nodes.get(self.entry).is_some_and(|n| !holders.contains(&n.id)) {
+        if self.fleet.nodes.get(self.ingress_node).is_some_and(|n| !holders.contains(&n.id)) {
             return;
         }
-        if let Some((place, node)) = self.fleet.healthy().find(|(_, n)| !holders.contains(&n.id)) {
+        if let Some((index, node)) = self.fleet.healthy().find(|(_, n)| !holders.contains(&n.id)) {
             self.load.redirect(node.port);
-            self.show.line(&format!("requests go through {} from now on, which holds no replica", node.name));
-            self.entry = place;
+            self.timeline
+                .print_line(&format!("requests now go through {}, which holds no replica", node.name));
+            self.ingress_node = index;
         }
     }
 
-    /// How many replicas run by what each node says of itself, and whether every node
-    /// sees just these.
-    async fn count(&self) -> (u32, bool) {
+    /// Returns the sum of the replicas that each node reports as running locally, and whether every node
+    /// lists exactly the expected replicas.
+    async fn count_replicas(&self) -> (u32, bool) {
         let (mut running, mut agreed) = (0, true);
         for (_, node) in self.fleet.healthy() {
-            let asked = node.client.get::<Vec<InstanceView>>("/v1/instances");
-            let Ok(Ok(instances)) = timeout(QUESTION_TIME_MAX, asked).await else {
+            let request = node.client.get::<Vec<InstanceView>>("/v1/instances");
+            let Ok(Ok(instances)) = timeout(QUERY_TIMEOUT, request).await else {
                 agreed = false;
                 continue;
             };
             let ours = || instances.iter().filter(|i| i.workload.as_str() == WORKLOAD);
             let live = ours().filter(|i| i.phase == Phase::Running).count();
             agreed &= live == REPLICAS as usize && ours().all(|i| i.phase == Phase::Running);
-            // An instance that still runs here counts even where another node holds its slot.
+            // An instance that still runs on this node counts even if another node holds its slot.
             let runs_here = |i: &&InstanceView| {
                 i.instance.is_some() || (i.node == Some(node.id) && i.phase == Phase::Running)
             };
@@ -200,7 +216,7 @@ impl Scene<'_> {
     }
 }
 
-fn unknown(node: NodeId) -> DemoError {
+fn unknown_node_error(node: NodeId) -> DemoError {
     let what = format!("a replica on a node of the demo (found {})", node.short());
     DemoError::TooLate { what, within: Duration::ZERO }
 }

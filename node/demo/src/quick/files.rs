@@ -1,15 +1,15 @@
-//! What the demo deploys and sends: the built component and the real satellite image,
-//! both in the executable, and the manifest as a user would write it.
+//! The files of the short demo: the component and the real satellite image, both embedded in the executable,
+//! and the manifest as a user would write it.
 
 use crate::assets::{COMPONENT, IMAGE};
 use crate::error::DemoError;
 use std::path::{Path, PathBuf};
 
-/// The workload.
+/// The workload's name.
 pub const WORKLOAD: &str = "sea-watch";
-/// The host under which any node answers for it.
+/// The host name under which every node's ingress serves the workload.
 pub const HOST: &str = "sea-watch.mesh";
-/// Its replicas.
+/// The workload's number of replicas.
 pub const REPLICAS: u32 = 3;
 
 const MANIFEST: &str = "\
@@ -34,14 +34,14 @@ spec:
     deadline: 20s
 ";
 
-/// Writes component, image and manifest into a directory.
+/// Writes the component, image and manifest into `root`, and returns the manifest's path.
 pub fn write(root: &Path) -> Result<PathBuf, DemoError> {
-    put(root, "sea-watch.wasm", COMPONENT)?;
-    put(root, "RGB.byte.tif", IMAGE)?;
-    put(root, "sea-watch.yaml", MANIFEST.as_bytes())
+    write_file(root, "sea-watch.wasm", COMPONENT)?;
+    write_file(root, "RGB.byte.tif", IMAGE)?;
+    write_file(root, "sea-watch.yaml", MANIFEST.as_bytes())
 }
 
-fn put(root: &Path, name: &str, bytes: &[u8]) -> Result<PathBuf, DemoError> {
+fn write_file(root: &Path, name: &str, bytes: &[u8]) -> Result<PathBuf, DemoError> {
     let path = root.join(name);
     std::fs::write(&path, bytes).map_err(DemoError::io(format!("write {}", path.display())))?;
     Ok(path)

@@ -1,8 +1,8 @@
-//! The load: requests with the real image at a fixed rate, whatever the answers do
-//! (an open loop), and what came back.
+//! An open-loop load generator: sends requests with the real image at a fixed rate, regardless of responses,
+//! and records the results.
 
 use crate::http;
-use crate::show::{Show, now_ms};
+use crate::timeline::{Timeline, now_ms};
 use bytes::Bytes;
 use std::sync::atomic::{AtomicBool, AtomicU16, AtomicUsize, Ordering::SeqCst};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -12,119 +12,120 @@ use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 
 use orbweave_ingress::{ATTEMPTS_HEADER, REPLICA_HEADER};
 
-/// Time between two requests, on a machine that has the time for it: 20 a second.
-const REQUEST_EVERY: Duration = Duration::from_millis(50);
-/// Requests that are sent one after the other to see how long one takes.
-const PACING: usize = 5;
-/// Requests that are asked for: 30 s of them.
+/// Interval between requests on a fast enough machine: 20 per second.
+const REQUEST_INTERVAL: Duration = Duration::from_millis(50);
+/// Number of sequential requests sent to measure the latency.
+const CALIBRATION_REQUESTS: usize = 5;
+/// Minimum number of requests to send: 30 s at the full rate.
 pub const REQUESTS: usize = 600;
-/// A client gives up after this; the route's own deadline is shorter.
-const CLIENT_TIME_MAX: Duration = Duration::from_secs(30);
+/// Client-side timeout of a request. The route's own deadline is shorter.
+const CLIENT_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A request and what came of it.
+/// A request's timing and result.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Exchange {
-    /// When it was sent.
+    /// Time at which the request was sent, in milliseconds since the Unix epoch.
     pub sent_ms: u64,
-    /// When it was answered in full.
-    pub answered_ms: u64,
-    /// The answer, or why there is none.
-    pub outcome: Result<Answer, String>,
+    /// Time at which the request completed, in milliseconds since the Unix epoch.
+    pub completed_ms: u64,
+    /// The response, or the error message.
+    pub outcome: Result<ReplicaResponse, String>,
 }
 
-/// A complete answer with status 200 and the targets in it.
+/// A complete response with status 200, and the number of targets in it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Answer {
-    /// The first digits of the node that answered.
+pub struct ReplicaResponse {
+    /// The short ID of the node that responded.
     pub node: String,
-    /// Its slot.
+    /// The slot of the replica that responded.
     pub slot: u32,
-    /// Which attempt it was.
+    /// The number of the ingress attempt that succeeded, starting at 1.
     pub attempt: u32,
-    /// Targets in the image.
+    /// Number of targets found in the image.
     pub targets: usize,
 }
 
-/// Sends until it is told to stop, and never fewer than [`REQUESTS`].
+/// A load generator that sends requests until it is stopped, and at least [`REQUESTS`] of them.
 pub struct Load {
     image: Bytes,
     port: AtomicU16,
     exchanges: Mutex<Vec<Exchange>>,
     sent: AtomicUsize,
-    enough: AtomicBool,
+    stop_requested: AtomicBool,
 }
 
 impl Load {
-    /// Requests with this image to the ingress on this port.
+    /// Creates a load generator that posts `image` to the ingress on `port`.
     pub fn new(image: Bytes, port: u16) -> Arc<Self> {
         Arc::new(Self {
             image,
             port: AtomicU16::new(port),
             exchanges: Mutex::default(),
             sent: AtomicUsize::new(0),
-            enough: AtomicBool::new(false),
+            stop_requested: AtomicBool::new(false),
         })
     }
 
-    /// The time between two requests that leaves this machine time for everything else: an
-    /// open loop beyond what it can do would only show how it fails.
-    pub async fn pace(&self) -> Duration {
-        let mut took = Vec::new();
-        for _ in 0..PACING {
+    /// Measures the latency and returns a request interval that this machine can sustain. An open loop above
+    /// its capacity would only demonstrate overload.
+    pub async fn calibrate_interval(&self) -> Duration {
+        let mut latencies = Vec::new();
+        for _ in 0..CALIBRATION_REQUESTS {
             let exchange = self.send().await;
-            took.push(exchange.answered_ms - exchange.sent_ms);
+            latencies.push(exchange.completed_ms - exchange.sent_ms);
         }
-        took.sort_unstable();
-        REQUEST_EVERY.max(Duration::from_millis(took[PACING / 2]))
+        latencies.sort_unstable();
+        REQUEST_INTERVAL.max(Duration::from_millis(latencies[CALIBRATION_REQUESTS / 2]))
     }
 
-    /// Begins; the handle ends when all is sent and answered.
-    pub fn begin(self: &Arc<Self>, every: Duration, show: Arc<Show>) -> AbortOnDropHandle<()> {
+    /// Starts sending one request per `period`. The returned handle completes once all requests have been
+    /// sent and have completed.
+    pub fn start(self: &Arc<Self>, period: Duration, timeline: Arc<Timeline>) -> AbortOnDropHandle<()> {
         let load = self.clone();
         AbortOnDropHandle::new(tokio::spawn(async move {
             let tasks = TaskTracker::new();
-            let mut ticks = interval(every);
-            // Late ticks are caught up: the rate is what was promised.
+            let mut ticks = interval(period);
+            // Catch up on missed ticks to keep the announced rate.
             ticks.set_missed_tick_behavior(MissedTickBehavior::Burst);
-            while load.sent() < REQUESTS || !load.enough.load(SeqCst) {
+            while load.sent_count() < REQUESTS || !load.stop_requested.load(SeqCst) {
                 ticks.tick().await;
-                let one = load.clone();
+                let generator = load.clone();
                 load.sent.fetch_add(1, SeqCst);
                 tasks.spawn(async move {
-                    let exchange = one.send().await;
-                    one.exchanges().push(exchange);
+                    let exchange = generator.send().await;
+                    generator.exchanges().push(exchange);
                 });
-                show.status(load.summary());
+                timeline.set_status(load.summary());
             }
             tasks.close();
             tasks.wait().await;
         }))
     }
 
-    /// Sends no more once all that was asked for is sent.
-    pub fn enough(&self) {
-        self.enough.store(true, SeqCst);
+    /// Stops the load once at least [`REQUESTS`] requests have been sent.
+    pub fn request_stop(&self) {
+        self.stop_requested.store(true, SeqCst);
     }
 
-    /// Requests go to the ingress on this port from now on.
+    /// Sends subsequent requests to the ingress on `port`.
     pub fn redirect(&self, port: u16) {
         self.port.store(port, SeqCst);
     }
 
-    /// Requests so far.
-    pub fn sent(&self) -> usize {
+    /// Returns the number of requests sent so far.
+    pub fn sent_count(&self) -> usize {
         self.sent.load(SeqCst)
     }
 
-    /// Sends one request outside the count.
+    /// Sends one request without counting or recording it.
     pub async fn send(&self) -> Exchange {
         let sent_ms = now_ms();
-        let outcome = timeout(CLIENT_TIME_MAX, post(self.port.load(SeqCst), self.image.clone())).await;
-        let outcome = outcome.unwrap_or_else(|_| Err(format!("no answer within {CLIENT_TIME_MAX:?}")));
-        Exchange { sent_ms, answered_ms: now_ms(), outcome }
+        let outcome = timeout(CLIENT_TIMEOUT, post(self.port.load(SeqCst), self.image.clone())).await;
+        let outcome = outcome.unwrap_or_else(|_| Err(format!("timed out after {CLIENT_TIMEOUT:?}")));
+        Exchange { sent_ms, completed_ms: now_ms(), outcome }
     }
 
-    /// What was answered so far, in order of the answers.
+    /// Returns the completed requests, in order of completion.
     pub fn exchanges(&self) -> MutexGuard<'_, Vec<Exchange>> {
         self.exchanges.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -133,27 +134,29 @@ impl Load {
         let exchanges = self.exchanges();
         let answered = exchanges.iter().filter(|e| e.outcome.is_ok()).count();
         let failed = exchanges.len() - answered;
-        format!("{} requests sent, {answered} answered, {failed} failed", self.sent())
+        format!("{} requests sent, {answered} succeeded, {failed} failed", self.sent_count())
     }
 }
 
-/// One request, and what its answer says.
-async fn post(port: u16, image: Bytes) -> Result<Answer, String> {
+/// Sends one request and parses its response.
+async fn post(port: u16, image: Bytes) -> Result<ReplicaResponse, String> {
     let (head, body) = http::post(port, super::files::HOST, "/", image).await?;
     let header = |name: &str| head.headers.get(name).and_then(|v| v.to_str().ok()).unwrap_or_default();
-    let (node, slot) = header(REPLICA_HEADER).split_once('/').ok_or("the answer does not say who gave it")?;
-    Ok(Answer {
+    let (node, slot) = header(REPLICA_HEADER)
+        .split_once('/')
+        .ok_or("the response has no header that identifies the replica")?;
+    Ok(ReplicaResponse {
         node: node.to_owned(),
-        slot: slot.parse().map_err(|_| "the answer's slot is no number".to_owned())?,
+        slot: slot.parse().map_err(|_| "the slot in the response is not a number".to_owned())?,
         attempt: header(ATTEMPTS_HEADER).parse().unwrap_or(1),
-        targets: targets(&body)?,
+        targets: count_targets(&body)?,
     })
 }
 
-/// How many features a GeoJSON collection has.
-fn targets(body: &[u8]) -> Result<usize, String> {
+/// Returns the number of features in a GeoJSON collection.
+fn count_targets(body: &[u8]) -> Result<usize, String> {
     let json: serde_json::Value =
-        serde_json::from_slice(body).map_err(|e| format!("the answer is no JSON: {e}"))?;
+        serde_json::from_slice(body).map_err(|e| format!("the response is not valid JSON: {e}"))?;
     let features = json.get("features").and_then(|f| f.as_array());
-    features.map(Vec::len).ok_or_else(|| "the answer has no features".to_owned())
+    features.map(Vec::len).ok_or_else(|| "the response has no features".to_owned())
 }

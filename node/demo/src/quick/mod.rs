@@ -1,7 +1,7 @@
-//! `orbweave demo --quick`: a mesh of five node processes on this machine that loses some of
-//! them under load. What requests came back with is measured from outside.
+//! `orbweave demo --quick`: runs a mesh of five node processes on this machine, and fails some of them under
+//! load. The results are measured from outside, from the responses.
 //!
-//! All is on loopback and no link is emulated.
+//! All traffic uses loopback, without link emulation.
 
 mod faults;
 mod files;
@@ -10,12 +10,12 @@ mod outcome;
 
 use super::attack;
 use super::error::DemoError;
-use super::fleet::{Fleet, POLL_PAUSE};
+use super::fleet::{Fleet, POLL_INTERVAL};
 use super::journal::Journal;
-use super::show::Show;
+use super::timeline::Timeline;
 use crate::DemoArgs;
 use crate::assets::IMAGE;
-use crate::signals::interrupted;
+use crate::signals::wait_for_interrupt;
 use bytes::Bytes;
 use load::{Load, REQUESTS};
 use orbweave_api::event::EventKind;
@@ -28,96 +28,110 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until};
 
-/// What is waited for before the load begins has this long.
-const SETTLE_TIME_MAX: Duration = Duration::from_secs(60);
-/// After the load began.
+/// Timeout of each wait before the load starts.
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
+/// Time from the start of the load until a node is killed.
 const KILL_AT: Duration = Duration::from_secs(6);
-/// After the load began, and not before the first recovery is over.
+/// Time from the start of the load until a node is frozen. The freeze also waits for the first recovery to
+/// finish.
 const FREEZE_AT: Duration = Duration::from_secs(14);
-/// How long the frozen node stays frozen at least.
-const FROZEN: Duration = Duration::from_secs(8);
+/// Minimum time for which the node stays frozen.
+const FREEZE_DURATION: Duration = Duration::from_secs(8);
 
-/// The nodes: name and tier.
+/// The name and tier of each node.
 const NODES: [(&str, &str); 5] =
     [("n1", "cloud"), ("n2", "edge"), ("n3", "edge"), ("n4", "ground"), ("n5", "orbit")];
 
-/// Plays the demo, says how it went, and leaves nothing behind unless it is told to.
+/// Runs the short demo and prints the result. Stops the nodes and removes their files unless `--keep` is set.
 pub async fn run(args: DemoArgs) -> Result<(), DemoError> {
-    let show = Arc::new(Show::new());
+    let timeline = Arc::new(Timeline::new());
     let mut fleet = Fleet::prepare(&NODES)?;
-    let played = tokio::select! {
+    let result = tokio::select! {
         biased;
-        interrupted = interrupted() => Err(interrupted),
-        played = play(&mut fleet, &show) => played,
+        interrupted = wait_for_interrupt() => Err(interrupted),
+        result = run_script(&mut fleet, &timeline) => result,
     };
-    show.done();
-    if args.keep && played.is_ok() {
-        say_how_to_reach(&fleet, &show);
-        fleet.keep();
+    timeline.finish();
+    if args.keep && result.is_ok() {
+        print_access_instructions(&fleet, &timeline);
+        fleet.detach();
     } else {
         fleet.stop().await;
     }
-    let outcome = played?;
+    let outcome = result?;
     if args.json {
         let line = serde_json::to_string(&outcome).unwrap_or_default();
-        // Nobody may be reading any more: the exit code still says how it went.
+        // Ignore a closed pipe: the exit code still reports the result.
         let _ = writeln!(std::io::stdout(), "{line}");
     }
-    let faults = outcome.faults();
+    let faults = outcome.failed_checks();
     if faults.is_empty() { Ok(()) } else { Err(DemoError::DidNotHold(faults)) }
 }
 
-async fn play(fleet: &mut Fleet, show: &Arc<Show>) -> Result<Outcome, DemoError> {
-    show.plain(
-        "Five real node processes on this machine, labelled cloud, edge, edge, ground and orbit.\n\
-         All is on loopback: no delay, loss or contact of any link is emulated here.\n",
+async fn run_script(fleet: &mut Fleet, timeline: &Arc<Timeline>) -> Result<Outcome, DemoError> {
+    timeline.print_plain(
+        "Five real node processes on this machine, labelled cloud, edge, edge, ground and orbit.\nAll \
+         traffic uses loopback: link delay, loss and contacts are not emulated.\n",
     );
-    fleet.start(show).await?;
-    show.line("every node sees every other");
+    fleet.start(timeline).await?;
+    timeline.print_line("all nodes see each other");
     let journal = Arc::new(Journal::default());
     let _following: Vec<_> =
-        fleet.nodes.iter().map(|n| journal.follow(n.client.clone(), Some(show.clone()))).collect();
+        fleet.nodes.iter().map(|n| journal.follow(n.client.clone(), Some(timeline.clone()))).collect();
 
     let manifest = files::write(fleet.root())?.display().to_string();
-    show.line("orbweave deploy -f sea-watch.yaml --wait   (three replicas)");
-    let said = fleet.command(0, &["deploy", "-f", &manifest, "--wait", "--timeout", "60s"]).await?;
-    said.lines().for_each(|line| show.line(line));
-    let holders = placed(fleet).await?;
+    timeline.print_line("orbweave deploy -f sea-watch.yaml --wait   (three replicas)");
+    let output = fleet.run_command(0, &["deploy", "-f", &manifest, "--wait", "--timeout", "60s"]).await?;
+    output.lines().for_each(|line| timeline.print_line(line));
+    let holders = wait_until_placed(fleet).await?;
     let names: Vec<_> =
-        holders.iter().map(|(slot, id)| format!("slot {slot} on {}", show.name_of(*id))).collect();
-    show.line(&format!("it runs: {}", names.join(", ")));
+        holders.iter().map(|(slot, id)| format!("slot {slot} on {}", timeline.name_of(*id))).collect();
+    timeline.print_line(&format!("running: {}", names.join(", ")));
 
-    let entry = entry_other_than(fleet, &holders.values().copied().collect(), show)?;
+    let entry = select_ingress_node(fleet, &holders.values().copied().collect(), timeline)?;
     let load = Load::new(Bytes::from_static(IMAGE), entry.1);
-    let targets = warm_up(&load, &holders, show).await?;
+    let targets = warm_up(&load, &holders, timeline).await?;
 
-    let every = load.pace().await;
-    let rate = 1_000 / every.as_millis().max(1);
-    show.line(&format!("{rate} requests a second with a satellite image of {} bytes begin", IMAGE.len()));
-    let began = Instant::now();
-    let loading = load.begin(every, show.clone());
+    let interval = load.calibrate_interval().await;
+    let rate = 1_000 / interval.as_millis().max(1);
+    timeline.print_line(&format!(
+        "sending {rate} requests per second, each with a satellite image of {} bytes",
+        IMAGE.len()
+    ));
+    let started = Instant::now();
+    let loading = load.start(interval, timeline.clone());
     let replaced = BTreeSet::new();
-    let mut scene =
-        faults::Scene { fleet, show, journal: &journal, load: &load, holders, replaced, entry: entry.0 };
+    let mut injector = faults::FaultInjector {
+        fleet,
+        timeline,
+        journal: &journal,
+        load: &load,
+        holders,
+        replaced,
+        ingress_node: entry.0,
+    };
 
-    sleep_until(began + KILL_AT).await;
-    let kill = scene.kill_one().await?;
-    sleep_until(began + FREEZE_AT).await;
-    let freeze = scene.freeze_one(FROZEN).await?;
+    sleep_until(started + KILL_AT).await;
+    let kill = injector.kill_one().await?;
+    sleep_until(started + FREEZE_AT).await;
+    let freeze = injector.freeze_one(FREEZE_DURATION).await?;
     let faulted = BTreeSet::from([kill.victim, freeze.victim]);
-    let after_thaw_replicas = scene.settled_replicas().await;
-    load.enough();
-    let left = u32::try_from(REQUESTS.saturating_sub(load.sent())).unwrap_or_default();
-    if left > 0 {
-        show.line(&format!("the last {left} requests take {} s more", (every * left).as_secs()));
+    let after_thaw_replicas = injector.settled_replicas().await;
+    load.request_stop();
+    let remaining = u32::try_from(REQUESTS.saturating_sub(load.sent_count())).unwrap_or_default();
+    if remaining > 0 {
+        timeline.print_line(&format!(
+            "the remaining {remaining} requests will take {} s",
+            (interval * remaining).as_secs()
+        ));
     }
     let _ = loading.await;
 
-    let refusals = attack::attack(fleet, Some(show)).await?;
+    let refusals = attack::submit_forgeries(fleet, Some(timeline)).await?;
     let exchanges = load.exchanges().clone();
     let failed = failures(&exchanges, targets);
     for (sent_ms, why) in failed.iter().take(10) {
-        show.at(*sent_ms, "demo", &format!("this request failed: {why}"));
+        timeline.print_at(*sent_ms, "demo", &format!("this request failed: {why}"));
     }
     let retried = exchanges.iter().filter(|e| e.outcome.as_ref().is_ok_and(|a| a.attempt > 1)).count();
     let outcome = Outcome {
@@ -127,25 +141,25 @@ async fn play(fleet: &mut Fleet, show: &Arc<Show>) -> Result<Outcome, DemoError>
         failed: failed.len(),
         retried,
         detect_ms: journal
-            .first(|e| {
+            .find_earliest(|e| {
                 e.kind == EventKind::MemberDown && e.about == Some(kill.victim) && e.at_ms >= kill.at_ms
             })
             .map(|e| e.at_ms - kill.at_ms),
         failover_ms: kill.failover_ms,
         failover_stop_ms: freeze.failover_ms,
         after_thaw_replicas,
-        healthy_restarts: journal.restarts(files::WORKLOAD, &faulted),
-        tampered_refused: refusals.tampered,
-        unsigned_refused: refusals.unsigned,
+        healthy_restarts: journal.count_restarts(files::WORKLOAD, &faulted),
+        tampered_refused: refusals.tampered_rejected,
+        unsigned_refused: refusals.unsigned_rejected,
         targets,
     };
-    sum_up(&outcome, &exchanges, show);
+    print_summary(&outcome, &exchanges, timeline);
     Ok(outcome)
 }
 
-/// Waits until the three slots run, as the first node sees it.
-async fn placed(fleet: &mut Fleet) -> Result<BTreeMap<u32, NodeId>, DemoError> {
-    let until = Instant::now() + SETTLE_TIME_MAX;
+/// Waits until the first node reports all three slots as running, and returns the holder of each slot.
+async fn wait_until_placed(fleet: &mut Fleet) -> Result<BTreeMap<u32, NodeId>, DemoError> {
+    let deadline = Instant::now() + SETTLE_TIMEOUT;
     loop {
         let Some(node) = fleet.nodes.first_mut() else { return Ok(BTreeMap::new()) };
         let instances: Vec<InstanceView> =
@@ -159,67 +173,68 @@ async fn placed(fleet: &mut Fleet) -> Result<BTreeMap<u32, NodeId>, DemoError> {
             return Ok(holders);
         }
         node.check_alive()?;
-        if Instant::now() > until {
+        if Instant::now() > deadline {
             let what = format!("{} running replicas", files::REPLICAS);
-            return Err(DemoError::TooLate { what, within: SETTLE_TIME_MAX });
+            return Err(DemoError::TooLate { what, within: SETTLE_TIMEOUT });
         }
-        sleep(POLL_PAUSE).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
-/// A healthy node that holds no replica, as place and port.
-fn entry_other_than(
+/// Returns the index and port of a healthy node that holds no replica.
+fn select_ingress_node(
     fleet: &Fleet,
     holders: &BTreeSet<NodeId>,
-    show: &Show,
+    timeline: &Timeline,
 ) -> Result<(usize, u16), DemoError> {
     let mut free = fleet.healthy().filter(|(_, n)| !holders.contains(&n.id));
-    let Some((place, node)) = free.next() else {
+    let Some((index, node)) = free.next() else {
         let what = "a node without a replica, to send requests through".to_owned();
         return Err(DemoError::TooLate { what, within: Duration::ZERO });
     };
-    show.line(&format!("requests go through {}, which holds no replica", node.name));
-    Ok((place, node.port))
+    timeline.print_line(&format!("requests go through {}, which holds no replica", node.name));
+    Ok((index, node.port))
 }
 
-/// Sends until every replica has answered once; gives the number of targets.
-async fn warm_up(load: &Load, holders: &BTreeMap<u32, NodeId>, show: &Show) -> Result<usize, DemoError> {
-    let until = Instant::now() + SETTLE_TIME_MAX;
-    let mut silent: BTreeSet<u32> = holders.keys().copied().collect();
-    let (mut targets, mut last) = (0, String::new());
-    while !silent.is_empty() {
+/// Sends requests until every replica has responded once. Returns the number of targets found in the image.
+async fn warm_up(
+    load: &Load,
+    holders: &BTreeMap<u32, NodeId>,
+    timeline: &Timeline,
+) -> Result<usize, DemoError> {
+    let deadline = Instant::now() + SETTLE_TIMEOUT;
+    let mut pending_slots: BTreeSet<u32> = holders.keys().copied().collect();
+    let (mut targets, mut last_error) = (0, String::new());
+    while !pending_slots.is_empty() {
         let exchange = load.send().await;
         match exchange.outcome {
-            Ok(answer) => {
-                targets = answer.targets;
-                if silent.remove(&answer.slot) {
-                    let took = exchange.answered_ms - exchange.sent_ms;
-                    let text = format!("slot {} answers in {took} ms: {targets} targets", answer.slot);
-                    show.line(&text);
+            Ok(response) => {
+                targets = response.targets;
+                if pending_slots.remove(&response.slot) {
+                    let took = exchange.completed_ms - exchange.sent_ms;
+                    let text = format!("slot {} responded in {took} ms: {targets} targets", response.slot);
+                    timeline.print_line(&text);
                 }
             }
-            Err(why) => last = why,
+            Err(why) => last_error = why,
         }
-        if Instant::now() > until {
-            let what = format!("an answer of each replica (last: {last})");
-            return Err(DemoError::TooLate { what, within: SETTLE_TIME_MAX });
+        if Instant::now() > deadline {
+            let what = format!("a response from each replica (last error: {last_error})");
+            return Err(DemoError::TooLate { what, within: SETTLE_TIMEOUT });
         }
     }
     Ok(targets)
 }
 
-fn sum_up(outcome: &Outcome, exchanges: &[load::Exchange], show: &Show) {
+fn print_summary(outcome: &Outcome, exchanges: &[load::Exchange], timeline: &Timeline) {
     let ms = |ms: Option<u64>| ms.map_or("never".to_owned(), |ms| format!("{ms} ms"));
     let refused = |yes: bool| if yes { "refused" } else { "NOT REFUSED" };
-    show.plain(&format!(
-        "\nAll on loopback, five processes on one machine:\n\
-         \x20 requests                 {} sent, {} failed, {} answered by another replica than the first asked\n\
-         \x20 answer times             {} ms at the median, {} ms at the 99th percentile\n\
-         \x20 kill -9                  noticed after {}, its replacement answered after {}\n\
-         \x20 freeze                   its replacement answered after {}\n\
-         \x20 after the thaw           {} replicas, {} restarts on healthy nodes\n\
-         \x20 tampered, unsigned       {}, {}\n\
-         \x20 targets in the image     {}",
+    timeline.print_plain(&format!(
+        "\nResults on loopback, with five processes on one machine:\n  requests                 {} sent, {} \
+         failed, {} retried on another replica\n  response times           {} ms at the median, {} ms at the \
+         99th percentile\n  kill -9                  detected after {}, replacement responded after {}\n  \
+         freeze                   replacement responded after {}\n  after the thaw           {} replicas, {} \
+         restarts on healthy nodes\n  tampered, unsigned       {}, {}\n  targets in the image     {}",
         exchanges.len(),
         outcome.failed,
         outcome.retried,
@@ -236,19 +251,22 @@ fn sum_up(outcome: &Outcome, exchanges: &[load::Exchange], show: &Show) {
     ));
 }
 
-fn say_how_to_reach(fleet: &Fleet, show: &Show) {
+fn print_access_instructions(fleet: &Fleet, timeline: &Timeline) {
     let root = fleet.root().display();
-    show.plain(&format!("\nThe nodes go on running; everything is in {root}. To reach them:"));
+    timeline.print_plain(&format!("\nThe nodes keep running, with their files in {root}. To reach them:"));
     for (_, node) in fleet.healthy() {
         let dir = node.dir.path().display();
-        show.plain(&format!("  {}  http://127.0.0.1:{}  orbweave --dir {dir} ps", node.name, node.port));
+        timeline.print_plain(&format!(
+            "  {}  http://127.0.0.1:{}  orbweave --dir {dir} ps",
+            node.name, node.port
+        ));
     }
     if let Some((_, node)) = fleet.healthy().next() {
-        show.plain(&format!(
+        timeline.print_plain(&format!(
             "  curl -H 'Host: {}' --data-binary @{root}/RGB.byte.tif http://127.0.0.1:{}/",
             files::HOST,
             node.port
         ));
     }
-    show.plain("To stop them: orbweave --dir DIR down, for each directory above.");
+    timeline.print_plain("To stop them: orbweave --dir DIR down, for each directory above.");
 }

@@ -1,119 +1,122 @@
-//! What came of it: the figures, and whether the behaviour held.
+//! The measurements of the short demo, and the checks on them.
 
 use super::load::Exchange;
 use serde::Serialize;
 use std::time::Duration;
 
-/// A recovery that takes longer is a failure.
+/// Maximum recovery time. A slower recovery fails the demo.
 pub const RECOVERY_MAX: Duration = Duration::from_secs(30);
 
-/// The figures of one run, as the last line of `--json` has them.
+/// The measurements of one run, as printed in the last line of `--json`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Outcome {
-    /// Node processes.
+    /// Number of node processes.
     pub nodes: usize,
-    /// Replicas wanted.
+    /// Desired number of replicas.
     pub replicas: u32,
-    /// Requests that were counted.
+    /// Number of requests counted.
     pub requests: usize,
-    /// Requests without a right answer.
+    /// Number of requests without a correct response.
     pub failed: usize,
-    /// Answers that came from another replica than the first that was asked.
+    /// Number of requests that succeeded after a retry on another replica.
     pub retried: usize,
-    /// From the kill until the first node held the killed one for dead.
+    /// Time from the kill until any node declared the killed node down.
     pub detect_ms: Option<u64>,
-    /// From the kill until the replacement itself answered.
+    /// Time from the kill until the replacement replica first responded.
     pub failover_ms: Option<u64>,
-    /// From the freeze until the replacement itself answered.
+    /// Time from the freeze until the replacement replica first responded.
     pub failover_stop_ms: Option<u64>,
-    /// Replicas that run once all has settled after the thaw.
+    /// Number of running replicas once the mesh had settled after the thaw.
     pub after_thaw_replicas: u32,
-    /// Instances that were started again on nodes to which nothing happened.
+    /// Number of replicas restarted on nodes without an injected fault.
     pub healthy_restarts: u64,
     /// Whether the altered component was refused.
     pub tampered_refused: bool,
     /// Whether the unsigned component was refused.
     pub unsigned_refused: bool,
-    /// Targets in the image, the same in every answer.
+    /// Number of targets in the image, which must be the same in every response.
     pub targets: usize,
 }
 
 impl Outcome {
-    /// What was not as it must be.
-    pub fn faults(&self) -> Vec<String> {
+    /// Returns a message for each failed check.
+    pub fn failed_checks(&self) -> Vec<String> {
         let mut faults = Vec::new();
-        let mut must = |holds: bool, fault: String| {
+        let mut check = |holds: bool, fault: String| {
             if !holds {
                 faults.push(fault);
             }
         };
-        must(self.failed == 0, format!("{} of the requests failed", self.failed));
+        check(self.failed == 0, format!("{} of the requests failed", self.failed));
         for (what, took) in [("the kill", self.failover_ms), ("the freeze", self.failover_stop_ms)] {
             let in_time = took.is_some_and(|ms| Duration::from_millis(ms) <= RECOVERY_MAX);
-            must(in_time, format!("after {what} no replacement answered within {RECOVERY_MAX:?}"));
+            check(in_time, format!("no replacement responded within {RECOVERY_MAX:?} after {what}"));
         }
-        must(self.detect_ms.is_some(), "no node noticed the kill".to_owned());
-        must(
+        check(self.detect_ms.is_some(), "no node detected the kill".to_owned());
+        check(
             self.after_thaw_replicas == self.replicas,
             format!("{} replicas ran after the thaw, not {}", self.after_thaw_replicas, self.replicas),
         );
-        must(
+        check(
             self.healthy_restarts == 0,
             format!("{} instances were restarted on healthy nodes", self.healthy_restarts),
         );
-        must(self.tampered_refused, "the tampered component was not refused".to_owned());
-        must(self.unsigned_refused, "the unsigned component was not refused".to_owned());
-        must(self.targets > 0, "no target was found in the image".to_owned());
+        check(self.tampered_refused, "the tampered component was not refused".to_owned());
+        check(self.unsigned_refused, "the unsigned component was not refused".to_owned());
+        check(self.targets > 0, "no target was found in the image".to_owned());
         faults
     }
 }
 
-/// Requests without a right answer: each answer must name the same targets.
+/// Returns the send time and error of each request that failed or reported a number of targets other than
+/// `targets`.
 pub fn failures(exchanges: &[Exchange], targets: usize) -> Vec<(u64, String)> {
     exchanges
         .iter()
         .filter_map(|e| match &e.outcome {
-            Ok(answer) if answer.targets == targets => None,
-            Ok(answer) => Some((e.sent_ms, format!("{} targets instead of {targets}", answer.targets))),
+            Ok(response) if response.targets == targets => None,
+            Ok(response) => Some((e.sent_ms, format!("{} targets instead of {targets}", response.targets))),
             Err(why) => Some((e.sent_ms, why.clone())),
         })
         .collect()
 }
 
-/// The first complete answer since `since_ms` from this slot by another node than
-/// `before`: that of the replacement itself.
-pub fn first_of_replacement(
+/// Returns the time and node of the first response since `since_ms` from the replacement in `slot`, that is,
+/// from a node other than `old_node`.
+pub fn first_replacement_response(
     exchanges: &[Exchange],
     slot: u32,
-    before: &str,
+    old_node: &str,
     since_ms: u64,
 ) -> Option<(u64, String)> {
     exchanges
         .iter()
-        .filter(|e| e.answered_ms >= since_ms)
+        .filter(|e| e.completed_ms >= since_ms)
         .filter_map(|e| {
-            let answer = e.outcome.as_ref().ok()?;
-            (answer.slot == slot && answer.node != before).then(|| (e.answered_ms, answer.node.clone()))
+            let response = e.outcome.as_ref().ok()?;
+            (response.slot == slot && response.node != old_node)
+                .then(|| (e.completed_ms, response.node.clone()))
         })
         .min()
 }
 
-/// The time within which this share (in percent) of the answers came.
+/// Returns the given percentile of the response times, in milliseconds.
 pub fn percentile(exchanges: &[Exchange], percent: usize) -> u64 {
-    let mut took: Vec<u64> = exchanges.iter().map(|e| e.answered_ms.saturating_sub(e.sent_ms)).collect();
-    took.sort_unstable();
-    let last = took.len().saturating_sub(1);
-    took.get((took.len() * percent / 100).min(last)).copied().unwrap_or_default()
+    let mut latencies: Vec<u64> =
+        exchanges.iter().map(|e| e.completed_ms.saturating_sub(e.sent_ms)).collect();
+    latencies.sort_unstable();
+    let last = latencies.len().saturating_sub(1);
+    latencies.get((latencies.len() * percent / 100).min(last)).copied().unwrap_or_default()
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::load::Answer;
+    use super::super::load::ReplicaResponse;
     use super::*;
 
     fn exchange(answered_ms: u64, node: &str, slot: u32) -> Exchange {
-        let answer = Answer { node: node.to_owned(), slot, attempt: 1, targets: 4 };
-        Exchange { sent_ms: answered_ms - 50, answered_ms, outcome: Ok(answer) }
+        let response = ReplicaResponse { node: node.to_owned(), slot, attempt: 1, targets: 4 };
+        Exchange { sent_ms: answered_ms - 50, completed_ms: answered_ms, outcome: Ok(response) }
     }
 
     fn outcome() -> Outcome {
@@ -145,8 +148,8 @@ mod tests {
     }
 
     #[test]
-    fn each_thing_that_did_not_hold_is_named() {
-        assert_eq!(outcome().faults(), Vec::<String>::new());
+    fn every_failed_check_is_reported() {
+        assert_eq!(outcome().failed_checks(), Vec::<String>::new());
         let broken = Outcome {
             failed: 1,
             detect_ms: None,
@@ -159,7 +162,7 @@ mod tests {
             targets: 0,
             ..outcome()
         };
-        assert_eq!(broken.faults().len(), 9);
+        assert_eq!(broken.failed_checks().len(), 9);
     }
 
     #[test]
@@ -171,12 +174,12 @@ mod tests {
             exchange(1_300, "b", 1),
             exchange(1_200, "b", 1),
         ];
-        assert_eq!(first_of_replacement(&exchanges, 1, "a", 800), Some((1_200, "b".to_owned())));
-        assert_eq!(first_of_replacement(&exchanges, 0, "a", 800), None);
+        assert_eq!(first_replacement_response(&exchanges, 1, "a", 800), Some((1_200, "b".to_owned())));
+        assert_eq!(first_replacement_response(&exchanges, 0, "a", 800), None);
     }
 
     #[test]
-    fn an_answer_with_other_targets_is_a_failure() {
+    fn a_response_with_a_different_target_count_is_a_failure() {
         let mut exchanges = vec![exchange(100, "a", 0), exchange(200, "b", 1)];
         assert_eq!(failures(&exchanges, 4), vec![]);
         exchanges.push(Exchange { outcome: Err("503".to_owned()), ..exchange(300, "a", 0) });
@@ -184,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn percentiles_of_nothing_and_of_little_do_no_harm() {
+    fn percentile_handles_empty_and_single_element_input() {
         assert_eq!(percentile(&[], 99), 0);
         assert_eq!(percentile(&[exchange(100, "a", 0)], 99), 50);
     }

@@ -1,11 +1,11 @@
-//! How far the demo is, as the page and the terminal are told.
+//! The demo's shared progress state, which the page and the terminal display.
 
-use super::cast::{self, CAST};
 use super::files;
-use super::heavens::{Heavens, SPEED};
-use super::tally::{Tally, Way};
+use super::members::{self, MEMBERS};
+use super::orbits::{SPEED, SimulatedSky};
+use super::tally::{DetectionRoute, Tally};
 use crate::journal::Journal;
-use crate::show::{Show, now_ms};
+use crate::timeline::{Timeline, now_ms};
 use orbweave_model::{NodeId, Wall};
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -14,33 +14,33 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::sync::mpsc;
 
-/// How long the demo takes, about, in real time.
-const LENGTH: Duration = Duration::from_secs(130);
-/// Lines that the page is told, the last ones.
+/// Approximate duration of the demo, in real time.
+const DEMO_DURATION: Duration = Duration::from_secs(130);
+/// Maximum number of recent log lines sent to the page.
 const LOG_MAX: usize = 100;
-/// Somebody who looks at the page asks twice a second.
-const LOOKED_AT: Duration = Duration::from_secs(10);
+/// Time after its last request for which the page counts as open. An open page polls twice per second.
+const VIEWER_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// What a node does.
+/// The state of a demo node, as shown on the page.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum NodeState {
-    /// It is not up yet, or again.
+    /// The node is starting or restarting.
     Starting,
-    /// It runs.
+    /// The node is running.
     Up,
-    /// It was killed.
+    /// The node was killed.
     Dead,
-    /// It runs, and nobody reaches it.
+    /// The node is running but unreachable.
     CutOff,
 }
 
-/// What can be done to the mesh.
+/// A fault that the script or a viewer can inject into the mesh.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Act {
+pub enum FaultAction {
     /// A ground station loses its power.
     LoseStation,
-    /// A satellite fails while it looks at a photo.
+    /// A satellite fails while it processes a photo.
     KillSatellite,
     /// A cloud loses its network.
     CutOffCloud,
@@ -48,12 +48,12 @@ pub enum Act {
     OfferForgery,
 }
 
-impl Act {
-    /// All of them, in the order of the script.
+impl FaultAction {
+    /// All actions, in the order of the script.
     pub const ALL: [Self; 4] =
         [Self::LoseStation, Self::KillSatellite, Self::CutOffCloud, Self::OfferForgery];
 
-    /// Its name in addresses.
+    /// Returns the action's identifier in URLs.
     pub fn id(self) -> &'static str {
         match self {
             Self::LoseStation => "lose-station",
@@ -73,30 +73,30 @@ impl Act {
     }
 }
 
-/// What was promised, counted from outside.
+/// Counters, measured from outside the mesh, that show whether its guarantees held.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Promises {
-    /// Alerts that were acknowledged on board, and never came.
+pub struct Guarantees {
+    /// Number of alerts that were acknowledged on board but never arrived.
     pub alerts_lost: u64,
-    /// Instances of code that nobody signed.
+    /// Number of replicas of unverified code.
     pub unverified_run: u64,
-    /// Instances that were started anew on nodes to which nothing happened.
+    /// Number of replicas restarted on nodes without an injected fault.
     pub healthy_restarted: u64,
-    /// Forgeries that a node refused for the right reason.
+    /// Number of forgeries that nodes rejected for the expected reason.
     pub forgeries_refused: u64,
-    /// Forgeries that a node was offered.
+    /// Number of forgeries submitted to nodes.
     pub forgeries_offered: u64,
 }
 
-/// All that is told.
-pub struct Board {
-    /// The sky.
-    pub heavens: Heavens,
-    /// The ids of all nodes, in the order of the cast.
+/// The demo's shared progress state, which the page and the terminal display.
+pub struct StatusBoard {
+    /// The simulated orbits and passes.
+    pub sky: SimulatedSky,
+    /// The IDs of all nodes, in the order of `MEMBERS`.
     pub ids: Vec<NodeId>,
-    show: Arc<Show>,
-    clicks: mpsc::Sender<Act>,
+    timeline: Arc<Timeline>,
+    clicks: mpsc::Sender<FaultAction>,
     inner: Mutex<Inner>,
 }
 
@@ -104,62 +104,66 @@ struct Inner {
     phase: &'static str,
     headline: String,
     detail: String,
-    nodes: [NodeState; CAST.len()],
+    nodes: [NodeState; MEMBERS.len()],
     tally: Tally,
-    promises: Promises,
+    guarantees: Guarantees,
     log: Vec<(u64, String)>,
-    /// What may be clicked, once all runs.
-    is_open: bool,
-    running: Option<Act>,
-    done: Vec<Act>,
-    /// Nodes to which something happened.
-    hurt: BTreeSet<NodeId>,
-    looked_at: Option<Instant>,
+    /// Whether viewers may trigger actions. Set once all services run.
+    actions_enabled: bool,
+    running: Option<FaultAction>,
+    done: Vec<FaultAction>,
+    /// Nodes into which a fault was injected.
+    faulted: BTreeSet<NodeId>,
+    last_viewed: Option<Instant>,
 }
 
-impl Board {
-    /// The board of a demo that begins, and the clicks on it.
-    pub fn new(heavens: Heavens, ids: Vec<NodeId>, show: Arc<Show>) -> (Arc<Self>, mpsc::Receiver<Act>) {
+impl StatusBoard {
+    /// Creates the initial state, and the receiver for actions that viewers click.
+    pub fn new(
+        sky: SimulatedSky,
+        ids: Vec<NodeId>,
+        timeline: Arc<Timeline>,
+    ) -> (Arc<Self>, mpsc::Receiver<FaultAction>) {
         let (clicks, clicked) = mpsc::channel(1);
         let inner = Mutex::new(Inner {
             phase: "starting",
             headline: "The mesh is starting".to_owned(),
             detail: "Clouds, ground stations, edge sites and satellites: each is a process on this machine."
                 .to_owned(),
-            nodes: [NodeState::Starting; CAST.len()],
+            nodes: [NodeState::Starting; MEMBERS.len()],
             tally: Tally::default(),
-            promises: Promises::default(),
+            guarantees: Guarantees::default(),
             log: Vec::new(),
-            is_open: false,
+            actions_enabled: false,
             running: None,
             done: Vec::new(),
-            hurt: BTreeSet::new(),
-            looked_at: None,
+            faulted: BTreeSet::new(),
+            last_viewed: None,
         });
-        (Arc::new(Self { heavens, ids, show, clicks, inner }), clicked)
+        (Arc::new(Self { sky, ids, timeline, clicks, inner }), clicked)
     }
 
     fn inner(&self) -> MutexGuard<'_, Inner> {
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Real time since the demo began, in milliseconds.
-    pub fn now(&self) -> u64 {
-        self.heavens.since(Wall(now_ms()))
+    /// Returns the real time since the demo started, in milliseconds.
+    pub fn elapsed_ms(&self) -> u64 {
+        self.sky.elapsed_ms(Wall(now_ms()))
     }
 
-    /// Another chapter begins, or this one goes on.
-    pub fn tell(&self, phase: &'static str, headline: impl Into<String>, detail: impl Into<String>) {
+    /// Sets the current phase with its headline and detail text, and logs the headline.
+    pub fn announce(&self, phase: &'static str, headline: impl Into<String>, detail: impl Into<String>) {
         let (headline, detail) = (headline.into(), detail.into());
-        self.line(&headline);
+        self.log_line(&headline);
         let mut inner = self.inner();
         (inner.phase, inner.headline, inner.detail) = (phase, headline, detail);
     }
 
-    /// Something happened that is worth a line.
-    pub fn line(&self, text: &str) {
-        self.show.line(text);
-        let at = self.now();
+    /// Logs a line to the terminal and the page.
+    pub fn log_line(&self, text: &str) {
+        self.timeline.print_line(text);
+        let at = self.elapsed_ms();
         let mut inner = self.inner();
         if inner.log.len() == LOG_MAX {
             inner.log.remove(0);
@@ -167,76 +171,76 @@ impl Board {
         inner.log.push((at, text.to_owned()));
     }
 
-    /// What a node does from now on.
+    /// Sets the displayed state of a node.
     pub fn set_node(&self, member: usize, state: NodeState) {
         if let Some(node) = self.inner().nodes.get_mut(member) {
             *node = state;
         }
     }
 
-    /// Something happens to a node: what it does from then on is no promise.
-    pub fn hurt(&self, member: usize) {
+    /// Marks a node as faulted, which excludes it from the count of restarts on healthy nodes.
+    pub fn mark_faulted(&self, member: usize) {
         let id = self.ids.get(member).copied();
-        self.inner().hurt.extend(id);
+        self.inner().faulted.extend(id);
     }
 
-    /// Counts what was started anew on nodes to which nothing happened.
+    /// Updates the count of replicas restarted on nodes without an injected fault.
     pub fn count_restarts(&self, journal: &Journal) {
-        let hurt = self.inner().hurt.clone();
-        let restarts = files::services().map(|service| journal.restarts(service, &hurt)).sum();
-        self.inner().promises.healthy_restarted = restarts;
+        let faulted = self.inner().faulted.clone();
+        let restarts = files::service_names().map(|service| journal.count_restarts(service, &faulted)).sum();
+        self.inner().guarantees.healthy_restarted = restarts;
     }
 
-    /// Whether a node runs and can be reached.
+    /// Returns whether a node is running and reachable.
     pub fn is_up(&self, member: usize) -> bool {
         self.inner().nodes.get(member) == Some(&NodeState::Up)
     }
 
-    /// Looks at the photos, or changes what is known of them.
-    pub fn tally<T>(&self, act: impl FnOnce(&mut Tally) -> T) -> T {
-        act(&mut self.inner().tally)
+    /// Calls `f` with exclusive access to the photo statistics.
+    pub fn with_tally<T>(&self, f: impl FnOnce(&mut Tally) -> T) -> T {
+        f(&mut self.inner().tally)
     }
 
-    /// What was promised so far.
-    pub fn promises<T>(&self, act: impl FnOnce(&mut Promises) -> T) -> T {
-        act(&mut self.inner().promises)
+    /// Calls `f` with exclusive access to the guarantee counters.
+    pub fn with_guarantees<T>(&self, f: impl FnOnce(&mut Guarantees) -> T) -> T {
+        f(&mut self.inner().guarantees)
     }
 
-    /// From now on people may do things to the mesh.
-    pub fn open(&self) {
-        self.inner().is_open = true;
+    /// Allows viewers to trigger actions.
+    pub fn enable_actions(&self) {
+        self.inner().actions_enabled = true;
     }
 
-    /// Something is being done to the mesh, or nothing is any more.
-    pub fn set_running(&self, act: Option<Act>) {
+    /// Sets the action in progress, and marks the previous one as done.
+    pub fn set_running(&self, action: Option<FaultAction>) {
         let mut inner = self.inner();
-        let before = std::mem::replace(&mut inner.running, act);
+        let before = std::mem::replace(&mut inner.running, action);
         inner.done.extend(before);
     }
 
-    /// Everything may be done again.
-    pub fn begin_anew(&self) {
+    /// Marks all actions as not done, so that they can be triggered again.
+    pub fn reset_actions(&self) {
         self.inner().done.clear();
     }
 
-    /// Somebody clicks on an action. Whether it begins.
-    pub fn click(&self, act: Act) -> bool {
+    /// Queues an action that a viewer clicked. Returns whether it was accepted.
+    pub fn click(&self, action: FaultAction) -> bool {
         let inner = self.inner();
-        inner.is_open && inner.running.is_none() && self.clicks.try_send(act).is_ok()
+        inner.actions_enabled && inner.running.is_none() && self.clicks.try_send(action).is_ok()
     }
 
-    /// Whether somebody looks at the page.
-    pub fn is_looked_at(&self) -> bool {
-        self.inner().looked_at.is_some_and(|at| at.elapsed() < LOOKED_AT)
+    /// Returns whether the page was polled recently.
+    pub fn has_viewer(&self) -> bool {
+        self.inner().last_viewed.is_some_and(|at| at.elapsed() < VIEWER_TIMEOUT)
     }
 
-    /// All of it, for the page.
+    /// Returns the whole state as JSON for the page, and records that the page is open.
     pub fn state(&self) -> Value {
         let now = Wall(now_ms());
         let mut inner = self.inner();
-        inner.looked_at = Some(Instant::now());
+        inner.last_viewed = Some(Instant::now());
         let inner = &*inner;
-        let nodes: Vec<Value> = CAST
+        let nodes: Vec<Value> = MEMBERS
             .iter()
             .zip(&self.ids)
             .zip(&inner.nodes)
@@ -244,9 +248,9 @@ impl Board {
                 json!({ "name": member.name, "tier": member.tier, "id": id.to_string(), "state": state })
             })
             .collect();
-        let actions: Vec<Value> = Act::ALL
+        let actions: Vec<Value> = FaultAction::ALL
             .iter()
-            .map(|act| json!({ "id": act.id(), "label": act.label(), "state": inner.state_of(*act) }))
+            .map(|action| json!({ "id": action.id(), "label": action.label(), "state": inner.action_state(*action) }))
             .collect();
         let log: Vec<Value> =
             inner.log.iter().map(|(at, text)| json!({ "atMs": at, "text": text })).collect();
@@ -256,15 +260,15 @@ impl Board {
             "headline": inner.headline,
             "detail": inner.detail,
             "clock": {
-                "skyMs": self.heavens.date(now).0, "speed": SPEED, "elapsedMs": self.heavens.since(now),
-                "lengthMs": LENGTH.as_millis() as u64,
+                "skyMs": self.sky.simulated_date(now).0, "speed": SPEED, "elapsedMs": self.sky.elapsed_ms(now),
+                "lengthMs": DEMO_DURATION.as_millis() as u64,
             },
             "nodes": nodes,
             "ways": {
-                "onBoard": inner.tally.figures(Way::OnBoard), "bentPipe": inner.tally.figures(Way::BentPipe),
+                "onBoard": inner.tally.stats(DetectionRoute::OnBoard), "bentPipe": inner.tally.stats(DetectionRoute::BentPipe),
             },
-            "promises": inner.promises,
-            "latest": inner.latest(),
+            "promises": inner.guarantees,
+            "latest": inner.latest_photo(),
             "log": log,
             "actions": actions,
         })
@@ -272,25 +276,25 @@ impl Board {
 }
 
 impl Inner {
-    fn state_of(&self, act: Act) -> &'static str {
+    fn action_state(&self, action: FaultAction) -> &'static str {
         match self.running {
-            Some(running) if running == act => "running",
-            _ if self.done.contains(&act) => "done",
-            None if self.is_open => "ready",
+            Some(running) if running == action => "running",
+            _ if self.done.contains(&action) => "done",
+            None if self.actions_enabled => "ready",
             _ => "unavailable",
         }
     }
 
-    fn latest(&self) -> Option<Value> {
+    fn latest_photo(&self) -> Option<Value> {
         let (number, photo) = self.tally.latest()?;
-        let (alert, _) = photo.found.as_ref()?;
-        let state = match photo.has_arrived(Way::OnBoard) {
+        let (alert, _) = photo.detection.as_ref()?;
+        let state = match photo.has_arrived(DetectionRoute::OnBoard) {
             true => "arrived",
             false if alert.count > 0 => "waiting",
             false => "found",
         };
         Some(json!({
-            "id": number.to_string(), "satellite": cast::CAST.get(photo.satellite)?.name, "ships": alert.count,
+            "id": number.to_string(), "satellite": members::MEMBERS.get(photo.satellite)?.name, "ships": alert.count,
             "width": alert.width, "height": alert.height, "boxes": alert.boxes, "state": state, "way": "on-board",
         }))
     }

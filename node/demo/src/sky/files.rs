@@ -1,6 +1,6 @@
-//! What the demo deploys, as a user would write it.
+//! The components and manifests that the demo deploys, written as a user would write them.
 
-use super::desk::DESK;
+use super::alert_sink::ALERT_SERVICE;
 use crate::error::DemoError;
 use std::path::{Path, PathBuf};
 
@@ -13,7 +13,7 @@ macro_rules! component {
 const COMPONENTS: [(&str, &[u8]); 3] =
     [component!("sea-alert.wasm"), component!("publish-request.wasm"), component!("print-message.wasm")];
 
-/// The services: the component, and what a manifest says of it.
+/// The name, component and manifest specification of each service.
 const SERVICES: [(&str, &str, &str); 4] = [
     (
         "ships-on-board",
@@ -41,7 +41,7 @@ const SERVICES: [(&str, &str, &str); 4] = [
   messages: { publish: [alerts.on-land], subscribe: [photos.*] }",
     ),
     (
-        DESK,
+        ALERT_SERVICE,
         "print-message.wasm",
         "replicas: 2
   placement: { requires: [tier=cloud], spread: [{ over: node }] }
@@ -49,28 +49,28 @@ const SERVICES: [(&str, &str, &str); 4] = [
     ),
 ];
 
-/// The names of all services.
-pub fn services() -> impl Iterator<Item = &'static str> {
+/// Returns the names of all services.
+pub fn service_names() -> impl Iterator<Item = &'static str> {
     SERVICES.iter().map(|(name, ..)| *name)
 }
 
-/// Writes components and manifests into a directory; gives the manifests.
+/// Writes the components and manifests into `root`, and returns the manifests' paths.
 pub fn write(root: &Path) -> Result<Vec<PathBuf>, DemoError> {
     for (name, bytes) in COMPONENTS {
-        put(root, name, bytes)?;
+        write_atomically(root, name, bytes)?;
     }
     let manifest = |(name, component, spec): &(&str, &str, &str)| {
         let text = format!(
             "apiVersion: orbweave.dev/v1alpha1\nkind: Service\nmetadata: {{ name: {name} }}\nspec:\n  \
              component: {component}\n  version: 0.1.0\n  {spec}\n"
         );
-        put(root, &format!("{name}.yaml"), text.as_bytes())
+        write_atomically(root, &format!("{name}.yaml"), text.as_bytes())
     };
     SERVICES.iter().map(manifest).collect()
 }
 
-/// Writes a file at once, so that whoever reads it sees all of it.
-pub fn put(root: &Path, name: &str, bytes: &[u8]) -> Result<PathBuf, DemoError> {
+/// Writes a file atomically, so that readers never see part of it.
+pub fn write_atomically(root: &Path, name: &str, bytes: &[u8]) -> Result<PathBuf, DemoError> {
     let (path, draft) = (root.join(name), root.join(format!("{name}.draft")));
     let written = std::fs::write(&draft, bytes).and_then(|()| std::fs::rename(&draft, &path));
     written.map_err(DemoError::io(format!("write {}", path.display())))?;

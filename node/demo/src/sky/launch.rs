@@ -1,35 +1,37 @@
-//! How the mesh begins: all nodes join on the ground, get their work, and then satellites are launched: from then
-//! on they are reached in their passes alone.
+//! The start of the demo: all nodes join on the ground and receive their workloads, then the satellites are
+//! launched. After that, they are reachable only during their passes.
 
-use super::board::{Board, NodeState};
-use super::cast::{CAST, SATELLITE, of_tier};
+use super::board::{NodeState, StatusBoard};
 use super::files;
+use super::members::{MEMBERS, SATELLITE, tier_indices};
 use crate::error::DemoError;
-use crate::fleet::{Fleet, POLL_PAUSE};
-use crate::show::Show;
+use crate::fleet::{Fleet, POLL_INTERVAL};
+use crate::timeline::Timeline;
 use orbweave_api::types::{InstanceView, NodeView, Phase};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// From the start of satellites with their passes to the launch, at least: others have to hear of these.
+/// Minimum time from restarting the satellites with their passes until the launch, during which other nodes
+/// must receive the passes.
 const COUNTDOWN_MIN_MS: u64 = 6_000;
-/// A mesh that needs longer to get its work is broken.
-const PLACED_WITHIN: Duration = Duration::from_secs(90);
+/// Timeout of each wait during the launch.
+const WAIT_TIMEOUT: Duration = Duration::from_secs(90);
 
-/// The mesh as it is prepared.
+/// Starts the mesh and launches its satellites.
 pub struct Launch<'a> {
-    /// Its nodes.
+    /// The node processes.
     pub fleet: &'a mut Fleet,
-    /// Who is told.
-    pub board: &'a Board,
-    /// The terminal.
-    pub show: &'a Show,
+    /// The progress state to update.
+    pub board: &'a StatusBoard,
+    /// The terminal output.
+    pub timeline: &'a Timeline,
 }
 
 impl Launch<'_> {
-    /// Starts all nodes, deploys all services, and launches the satellites. Gives the time of the launch.
+    /// Starts all nodes, deploys all services and launches the satellites. Returns the launch time, in
+    /// milliseconds since the demo started.
     pub async fn run(&mut self, founder_is_up: impl FnOnce(&Fleet)) -> Result<u64, DemoError> {
         let root = self.fleet.root().to_owned();
         let links = write_links(&root, self.board, None, &[])?;
@@ -39,40 +41,41 @@ impl Launch<'_> {
         if let Some(founder) = self.fleet.nodes.first_mut() {
             founder.flags.push("--admin-tcp".to_owned());
         }
-        let ticket = self.fleet.found(self.show).await?;
+        let ticket = self.fleet.create_mesh(self.timeline).await?;
         self.board.set_node(0, NodeState::Up);
         founder_is_up(self.fleet);
-        for node in 1..CAST.len() {
+        for node in 1..MEMBERS.len() {
             self.fleet.join(node, &ticket)?;
         }
-        for node in 1..CAST.len() {
-            self.fleet.ready(node, self.show).await?;
+        for node in 1..MEMBERS.len() {
+            self.fleet.wait_until_ready(node, self.timeline).await?;
             self.board.set_node(node, NodeState::Up);
         }
-        self.fleet.all_see_all().await?;
-        // A slow machine needs longer for all of it.
-        let countdown = COUNTDOWN_MIN_MS.max(self.board.now() * 3 / 2);
-        self.board.tell(
+        self.fleet.wait_until_connected().await?;
+        // Scale the countdown on a slow machine.
+        let countdown = COUNTDOWN_MIN_MS.max(self.board.elapsed_ms() * 3 / 2);
+        self.board.announce(
             "starting",
-            "All nodes found one another",
-            "They get the services that look for ships.",
+            "All nodes are connected",
+            "The ship detection services are being deployed.",
         );
         for manifest in files::write(&root)? {
-            self.fleet.command(0, &["deploy", "-f", &manifest.display().to_string()]).await?;
+            self.fleet.run_command(0, &["deploy", "-f", &manifest.display().to_string()]).await?;
         }
-        self.placed().await?;
+        self.wait_until_placed().await?;
         self.launch(&root, countdown).await
     }
 
-    /// Starts the satellites anew with their passes, which begin once all are known.
+    /// Restarts the satellites with their contact files, and launches them once the ground nodes have
+    /// received their passes.
     async fn launch(&mut self, root: &Path, countdown: u64) -> Result<u64, DemoError> {
-        self.board.tell(
+        self.board.announce(
             "starting",
             "The satellites are launched",
-            "From now on each is reached only while a ground station sees it.",
+            "From now on, each is reachable only while it passes over a ground station.",
         );
-        let launch = self.board.now() + countdown;
-        for satellite in of_tier(SATELLITE) {
+        let launch = self.board.elapsed_ms() + countdown;
+        for satellite in tier_indices(SATELLITE) {
             self.board.set_node(satellite, NodeState::Starting);
             let contacts = write_passes(root, self.board, satellite, Some(launch))?;
             if let Some(node) = self.fleet.nodes.get_mut(satellite) {
@@ -81,23 +84,23 @@ impl Launch<'_> {
             self.fleet.kill_and_wait(satellite).await?;
             self.fleet.up(satellite)?;
         }
-        for satellite in of_tier(SATELLITE) {
-            self.fleet.ready(satellite, self.show).await?;
+        for satellite in tier_indices(SATELLITE) {
+            self.fleet.wait_until_ready(satellite, self.timeline).await?;
         }
-        self.known().await?;
-        let launch = launch.max(self.board.now());
+        self.wait_for_pass_schedules().await?;
+        let launch = launch.max(self.board.elapsed_ms());
         write_links(root, self.board, Some(launch), &[])?;
-        while self.board.now() < launch {
-            sleep(POLL_PAUSE).await;
+        while self.board.elapsed_ms() < launch {
+            sleep(POLL_INTERVAL).await;
         }
-        of_tier(SATELLITE).for_each(|satellite| self.board.set_node(satellite, NodeState::Up));
+        tier_indices(SATELLITE).for_each(|satellite| self.board.set_node(satellite, NodeState::Up));
         Ok(launch)
     }
 
-    /// Waits until every service runs wherever it should.
-    async fn placed(&self) -> Result<(), DemoError> {
-        let wanted = 2 * of_tier(SATELLITE).count() + 4;
-        self.until("the services to run", async |fleet| {
+    /// Waits until all replicas of all services are running.
+    async fn wait_until_placed(&self) -> Result<(), DemoError> {
+        let wanted = 2 * tier_indices(SATELLITE).count() + 4;
+        self.wait_for("the services to run", async |fleet| {
             let node = fleet.nodes.first()?;
             let instances: Vec<InstanceView> = node.client.get("/v1/instances").await.ok()?;
             let running = instances.iter().filter(|i| i.phase == Phase::Running).count();
@@ -106,10 +109,10 @@ impl Launch<'_> {
         .await
     }
 
-    /// Waits until the ground knows that satellites are on scheduled links.
-    async fn known(&self) -> Result<(), DemoError> {
-        let satellites: BTreeSet<_> = of_tier(SATELLITE).map(|i| self.board.ids[i]).collect();
-        self.until("the passes to be known", async |fleet| {
+    /// Waits until every ground node lists all satellites as being on scheduled links.
+    async fn wait_for_pass_schedules(&self) -> Result<(), DemoError> {
+        let satellites: BTreeSet<_> = tier_indices(SATELLITE).map(|i| self.board.ids[i]).collect();
+        self.wait_for("the ground nodes to receive the satellites' passes", async |fleet| {
             for node in fleet.nodes.iter().filter(|node| node.tier != SATELLITE) {
                 let nodes: Vec<NodeView> = node.client.get("/v1/nodes").await.ok()?;
                 let known = nodes.iter().filter(|n| n.scheduled && satellites.contains(&n.id)).count();
@@ -122,35 +125,39 @@ impl Launch<'_> {
         .await
     }
 
-    async fn until(&self, what: &str, holds: impl AsyncFn(&Fleet) -> Option<()>) -> Result<(), DemoError> {
-        let until = Instant::now() + PLACED_WITHIN;
-        while holds(self.fleet).await.is_none() {
-            if Instant::now() > until {
-                return Err(DemoError::TooLate { what: what.to_owned(), within: PLACED_WITHIN });
+    async fn wait_for(
+        &self,
+        what: &str,
+        condition: impl AsyncFn(&Fleet) -> Option<()>,
+    ) -> Result<(), DemoError> {
+        let deadline = Instant::now() + WAIT_TIMEOUT;
+        while condition(self.fleet).await.is_none() {
+            if Instant::now() > deadline {
+                return Err(DemoError::TooLate { what: what.to_owned(), within: WAIT_TIMEOUT });
             }
-            sleep(POLL_PAUSE).await;
+            sleep(POLL_INTERVAL).await;
         }
         Ok(())
     }
 }
 
-/// Says when a satellite is in reach: its node reads the file when it starts.
+/// Writes a satellite's contact file, which its node reads at startup.
 pub fn write_passes(
     root: &Path,
-    board: &Board,
+    board: &StatusBoard,
     satellite: usize,
     launch: Option<u64>,
 ) -> Result<PathBuf, DemoError> {
-    let text = board.heavens.contacts_file(satellite, board.now(), launch, &board.ids);
-    files::put(root, &format!("{}.contacts.yaml", CAST[satellite].name), text.as_bytes())
+    let text = board.sky.contacts_file(satellite, board.elapsed_ms(), launch, &board.ids);
+    files::write_atomically(root, &format!("{}.contacts.yaml", MEMBERS[satellite].name), text.as_bytes())
 }
 
-/// Says what links are like from now on: all nodes read the file anew.
+/// Writes the link emulation file, which all nodes reload.
 pub fn write_links(
     root: &Path,
-    board: &Board,
+    board: &StatusBoard,
     launch: Option<u64>,
     cut_off: &[&str],
 ) -> Result<PathBuf, DemoError> {
-    files::put(root, "links.yaml", board.heavens.links_file(launch, cut_off).as_bytes())
+    files::write_atomically(root, "links.yaml", board.sky.links_file(launch, cut_off).as_bytes())
 }

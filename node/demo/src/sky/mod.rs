@@ -1,207 +1,221 @@
-//! `orbweave demo`: clouds, ground stations, edge sites and satellites look for ships together. The sky turns
-//! sixty times faster; passes become contacts and links that nodes are told as their users would tell them.
+//! `orbweave demo`: clouds, ground stations, edge sites and satellites cooperate to detect ships. Orbits run
+//! 60 times faster than real time, and the resulting passes reach the nodes as contact and link files, as a
+//! user would configure them.
 //!
-//! Each photo goes two ways: a component on the satellite finds the ships and sends a few bytes, and beside it the
-//! photo itself is sent down. Then nodes are lost, and what was promised is counted.
+//! Each photo takes two routes: a component on the satellite detects the ships and sends a few bytes, and the
+//! whole photo is also sent to the ground. The demo then fails nodes and checks that the mesh's guarantees
+//! hold.
 
+mod alert_sink;
 mod board;
 mod camera;
-mod cast;
-mod desk;
 mod files;
-mod heavens;
 mod launch;
+mod members;
+mod orbits;
 mod outcome;
 mod progress;
 mod scenes;
+mod script;
 mod server;
-mod story;
 mod tally;
 
 use super::error::DemoError;
 use super::fleet::Fleet;
 use super::journal::Journal;
-use super::show::{Show, now_ms};
+use super::timeline::{Timeline, now_ms};
 use crate::DemoArgs;
-use crate::signals::interrupted;
-use board::Board;
+use crate::signals::wait_for_interrupt;
+use board::StatusBoard;
 use camera::Camera;
-use cast::{CAST, CLOUD, SATELLITE, of_tier};
-use heavens::Heavens;
 use launch::Launch;
+use members::{CLOUD, MEMBERS, SATELLITE, tier_indices};
+use orbits::SimulatedSky;
 use orbweave_api::Client;
 use orbweave_dir::KeyFile;
 use orbweave_host::api::page::PageServer;
 use orbweave_input::browser;
 use orbweave_model::Wall;
 use outcome::Outcome;
-use server::Told;
+use script::ScriptRunner;
+use server::ServerState;
 use std::io::Write;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
-use story::Story;
-use tally::Way;
+use tally::DetectionRoute;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
-/// After the script every alert finds its way down within this, or is lost: a satellite sees a station once in
-/// three quarters of an orbit at least.
-const LAST_ALERTS: Duration = Duration::from_secs(75);
-/// Between two looks at what is left.
-const LOOK: Duration = Duration::from_millis(250);
+/// Time after the script within which every alert must reach the ground, or counts as lost. A satellite
+/// passes a station at least once in three quarters of an orbit.
+const LAST_ALERTS_TIMEOUT: Duration = Duration::from_secs(75);
+/// Interval between checks for outstanding alerts.
+const ALERT_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Plays the demo, says how it went, and leaves nothing behind unless it is told to.
+/// Runs the full demo and prints the result. Stops the nodes and removes their files unless `--keep` is set.
 pub async fn run(args: DemoArgs) -> Result<(), DemoError> {
-    let show = Arc::new(Show::new());
-    let cast = CAST.map(|member| (member.name, member.tier));
-    let mut fleet = Fleet::prepare(&cast)?;
+    let timeline = Arc::new(Timeline::new());
+    let members = MEMBERS.map(|member| (member.name, member.tier));
+    let mut fleet = Fleet::prepare(&members)?;
     let outcome = OnceLock::new();
-    let played = tokio::select! {
+    let result = tokio::select! {
         biased;
-        // Once the figures are there, Ctrl-C is how people end what goes on for them.
-        interrupted = interrupted() => outcome.get().map(|_| ()).ok_or(interrupted),
-        played = play(&mut fleet, &show, &args, &outcome) => played,
+        // Once the results exist, Ctrl-C is the normal way to end the interactive phase.
+        interrupted = wait_for_interrupt() => outcome.get().map(|_| ()).ok_or(interrupted),
+        result = run_script(&mut fleet, &timeline, &args, &outcome) => result,
     };
-    show.done();
-    if args.keep && played.is_ok() {
-        say_how_to_reach(&fleet, &show);
-        fleet.keep();
+    timeline.finish();
+    if args.keep && result.is_ok() {
+        print_access_instructions(&fleet, &timeline);
+        fleet.detach();
     } else {
         fleet.stop().await;
     }
-    played?;
+    result?;
     let Some(outcome) = outcome.into_inner() else { return Err(DemoError::Interrupted) };
     if args.headless {
         let line = serde_json::to_string(&outcome).unwrap_or_default();
-        // Nobody may be reading any more: the exit code still says how it went.
+        // Ignore a closed pipe: the exit code still reports the result.
         let _ = writeln!(std::io::stdout(), "{line}");
     }
-    let faults = outcome.faults();
+    let faults = outcome.failed_checks();
     if faults.is_empty() { Ok(()) } else { Err(DemoError::DidNotHold(faults)) }
 }
 
-fn say_how_to_reach(fleet: &Fleet, show: &Show) {
-    show.plain("\nThe nodes go on running; satellites are in reach for some minutes more. To reach them:");
+fn print_access_instructions(fleet: &Fleet, timeline: &Timeline) {
+    timeline.print_plain(
+        "\nThe nodes keep running; the satellites have passes for a few more minutes. To reach them:",
+    );
     for (_, node) in fleet.healthy() {
-        show.plain(&format!("  {}  orbweave --dir {} ps", node.name, node.dir.path().display()));
+        timeline.print_plain(&format!("  {}  orbweave --dir {} ps", node.name, node.dir.path().display()));
     }
-    show.plain("To stop them: orbweave --dir DIR down, for each directory above.");
+    timeline.print_plain("To stop them: orbweave --dir DIR down, for each directory above.");
 }
 
-async fn play(
+async fn run_script(
     fleet: &mut Fleet,
-    show: &Arc<Show>,
+    timeline: &Arc<Timeline>,
     args: &DemoArgs,
     outcome: &OnceLock<Outcome>,
 ) -> Result<(), DemoError> {
-    show.plain(
-        "Thirteen real nodes on this machine: three clouds, three ground stations, two edge sites and five\n\
-         satellites on real orbits, in a sky that turns 60 times faster.\n",
+    timeline.print_plain(
+        "Thirteen real nodes on this machine: three clouds, three ground stations, two edge sites and \
+         five\nsatellites on real orbits, which run 60 times faster than real time.\n",
     );
-    let heavens = Heavens::beginning(Wall(now_ms()))?;
-    // A key that is there before its node lets the page show each from the beginning.
+    let sky = SimulatedSky::starting_at(Wall(now_ms()))?;
+    // Create the keys before the nodes start, so that the page can show every node from the beginning.
     let id = |node: &super::fleet::NodeProcess| {
         node.dir.create()?;
         Ok::<_, DemoError>(node.dir.key_or_new(KeyFile::Node)?.node_id())
     };
     let ids = fleet.nodes.iter().map(id).collect::<Result<Vec<_>, _>>()?;
-    let (board, mut clicks) = Board::new(heavens, ids, show.clone());
+    let (board, mut clicks) = StatusBoard::new(sky, ids, timeline.clone());
     let photos = Arc::new(scenes::photos()?);
     let node = Arc::new(OnceLock::new());
     let _page = match args.headless {
         true => None,
         false => {
-            let told = Told { board: board.clone(), photos: photos.clone(), node: node.clone() };
-            Some(open_page(told, show).await?)
+            let state = ServerState { board: board.clone(), photos: photos.clone(), node: node.clone() };
+            Some(open_page(state, timeline).await?)
         }
     };
 
-    let founder_is_up = |fleet: &Fleet| drop(reader(fleet).map(|client| node.set(client)));
-    let launch = Launch { fleet, board: &board, show }.run(founder_is_up).await?;
+    let founder_is_up = |fleet: &Fleet| drop(read_only_client(fleet).map(|client| node.set(client)));
+    let launch = Launch { fleet, board: &board, timeline }.run(founder_is_up).await?;
     let journal = Arc::new(Journal::default());
     let _following: Vec<_> = fleet.nodes.iter().map(|n| journal.follow(n.client.clone(), None)).collect();
-    let _desks: Vec<_> = of_tier(CLOUD)
+    let _alert_watchers: Vec<_> = tier_indices(CLOUD)
         .filter_map(|cloud| fleet.nodes.get(cloud))
-        .map(|cloud| desk::follow(board.clone(), cloud.client.clone()))
+        .map(|cloud| alert_sink::follow(board.clone(), cloud.client.clone()))
         .collect();
-    let cameras: Vec<Arc<Camera>> = of_tier(SATELLITE)
+    let cameras: Vec<Arc<Camera>> = tier_indices(SATELLITE)
         .filter_map(|i| Some((i, fleet.nodes.get(i)?.port)))
         .map(|(i, port)| Camera::new(board.clone(), i, port, photos.clone()))
         .collect();
-    let apart = camera::EVERY / u32::try_from(cameras.len()).unwrap_or(1).max(1);
-    let _photographing: Vec<_> = (0..).zip(&cameras).map(|(k, camera)| camera.begin(apart * k)).collect();
-    board.tell(
+    let stagger = camera::PHOTO_INTERVAL / u32::try_from(cameras.len()).unwrap_or(1).max(1);
+    let _photographing: Vec<_> = (0..).zip(&cameras).map(|(k, camera)| camera.start(stagger * k)).collect();
+    board.announce(
         "watching",
         "Five satellites look for ships",
-        "Each finds them on board and sends a few bytes. Beside it the whole photo is sent down, to compare.",
+        "Each detects ships on board and sends a few bytes. For comparison, the whole photo is also sent \
+         down.",
     );
-    board.open();
-    let _progress = progress::tell(board.clone(), journal.clone(), show.clone());
+    board.enable_actions();
+    let _progress = progress::spawn_reporter(board.clone(), journal.clone(), timeline.clone());
 
-    let mut story = Story { fleet, board: &board, show, cameras: &cameras, launch };
-    story.play(&mut clicks).await?;
-    board.tell("well", "All is well", "The last alerts wait for their satellites to pass a station.");
-    cameras.iter().for_each(|camera| camera.set_enough(true));
-    last_alerts(&board, &cameras).await;
+    let mut story = ScriptRunner { fleet, board: &board, timeline, cameras: &cameras, launch_ms: launch };
+    story.run_script(&mut clicks).await?;
+    board.announce(
+        "well",
+        "All nodes have recovered",
+        "The last alerts are waiting for their satellites to pass a station.",
+    );
+    cameras.iter().for_each(|camera| camera.set_paused(true));
+    wait_for_last_alerts(&board, &cameras).await;
     board.count_restarts(&journal);
-    // What the satellites acknowledged, and nobody got.
-    let lost = board.tally(|tally| tally.figures(Way::OnBoard).waiting);
-    let promises = board.promises(|promises| {
-        promises.alerts_lost = lost;
-        *promises
+    // Alerts that a satellite acknowledged but that never arrived.
+    let lost = board.with_tally(|tally| tally.stats(DetectionRoute::OnBoard).waiting);
+    let guarantees = board.with_guarantees(|guarantees| {
+        guarantees.alerts_lost = lost;
+        *guarantees
     });
-    let figures = Outcome {
-        nodes: CAST.len(),
-        took_ms: board.now(),
-        on_board: board.tally(|tally| tally.figures(Way::OnBoard)),
-        bent_pipe: board.tally(|tally| tally.figures(Way::BentPipe)),
-        promises,
+    let results = Outcome {
+        nodes: MEMBERS.len(),
+        took_ms: board.elapsed_ms(),
+        on_board: board.with_tally(|tally| tally.stats(DetectionRoute::OnBoard)),
+        bent_pipe: board.with_tally(|tally| tally.stats(DetectionRoute::BentPipe)),
+        promises: guarantees,
     };
-    show.plain(&figures.told());
-    let _ = outcome.set(figures);
-    board.tell("over", "That was the demo", "It goes on for as long as you look. Do something to the mesh.");
+    timeline.print_plain(&results.format_summary());
+    let _ = outcome.set(results);
+    board.announce(
+        "over",
+        "The scripted demo has finished",
+        "The mesh keeps running while this page is open. Try injecting a fault.",
+    );
     if !args.headless {
-        cameras.iter().for_each(|camera| camera.set_enough(false));
-        show.plain("\nIt goes on while somebody looks at the page; Ctrl-C ends it.");
-        story.go_on(&mut clicks).await?;
+        cameras.iter().for_each(|camera| camera.set_paused(false));
+        timeline.print_plain("\nThe demo keeps running while its page is open; press Ctrl-C to stop it.");
+        story.run_interactive(&mut clicks).await?;
     }
     Ok(())
 }
 
-/// Serves the page, prints its address, and opens it where there is a desktop.
-async fn open_page(told: Told, show: &Show) -> Result<Page, DemoError> {
+/// Serves the demo page, prints its address, and opens it in a browser if there is a desktop.
+async fn open_page(state: ServerState, timeline: &Timeline) -> Result<PageGuard, DemoError> {
     let server = PageServer::bind().await.map_err(DemoError::io("open a port on loopback"))?;
-    let (url, once) = (server.url(), server.url_once().map_err(DemoError::io("draw a code"))?);
+    let (url, one_time_url) =
+        (server.url(), server.url_once().map_err(DemoError::io("generate a login code"))?);
     let stop = CancellationToken::new();
-    let serving = AbortOnDropHandle::new(tokio::spawn(server::serve(server, told, stop.clone())));
-    show.plain(&format!("Watch it in a browser:\n\n  {url}\n"));
-    browser::open_on_desktop(&once);
-    Ok(Page { _serving: serving, _stop: stop.drop_guard() })
+    let serving = AbortOnDropHandle::new(tokio::spawn(server::serve(server, state, stop.clone())));
+    timeline.print_plain(&format!("Watch it in a browser:\n\n  {url}\n"));
+    browser::open_on_desktop(&one_time_url);
+    Ok(PageGuard { _serving: serving, _stop: stop.drop_guard() })
 }
 
-/// The page, for as long as this lives.
-struct Page {
+/// A guard that keeps the demo page served until it is dropped.
+struct PageGuard {
     _serving: AbortOnDropHandle<std::io::Result<()>>,
     _stop: tokio_util::sync::DropGuard,
 }
 
-/// Asks the first node with the token that only reads.
-fn reader(fleet: &Fleet) -> Option<Client> {
+/// Returns a client for the first node that uses the read-only token.
+fn read_only_client(fleet: &Fleet) -> Option<Client> {
     let founder = fleet.nodes.first()?;
     let token = founder.dir.read(&founder.dir.read_token()).ok()?;
     let address = SocketAddr::from((Ipv4Addr::LOCALHOST, founder.port + 2));
     Some(Client::over_tcp(address, String::from_utf8_lossy(&token).trim().to_owned()))
 }
 
-/// Waits until every alert that a satellite acknowledged is on the ground.
-async fn last_alerts(board: &Board, cameras: &[Arc<Camera>]) {
-    let until = Instant::now() + LAST_ALERTS;
+/// Waits until every alert that a satellite acknowledged has reached the ground, or the timeout expires.
+async fn wait_for_last_alerts(board: &StatusBoard, cameras: &[Arc<Camera>]) {
+    let deadline = Instant::now() + LAST_ALERTS_TIMEOUT;
     let are_idle = || cameras.iter().all(|camera| camera.is_idle());
-    while Instant::now() < until
-        && !(are_idle() && board.tally(|tally| tally.figures(Way::OnBoard).waiting) == 0)
+    while Instant::now() < deadline
+        && !(are_idle() && board.with_tally(|tally| tally.stats(DetectionRoute::OnBoard).waiting) == 0)
     {
-        sleep(LOOK).await;
+        sleep(ALERT_POLL_INTERVAL).await;
     }
 }

@@ -1,34 +1,38 @@
-//! Tells the terminal how far the photos are.
+//! Prints the number of photos and alerts to the terminal.
 
-use super::board::Board;
-use super::tally::Way;
+use super::board::StatusBoard;
+use super::tally::DetectionRoute;
 use crate::journal::Journal;
-use crate::show::Show;
+use crate::timeline::Timeline;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
 
-/// A line comes after so many looks.
-const LINE_EVERY: u32 = 15;
-/// Between two looks.
-const LOOK: Duration = Duration::from_secs(1);
+/// Number of status updates between two printed lines.
+const UPDATES_PER_LINE: u32 = 15;
+/// Interval between status updates.
+const UPDATE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Says how many photos and alerts there are, until the handle is dropped.
-pub fn tell(board: Arc<Board>, journal: Arc<Journal>, show: Arc<Show>) -> AbortOnDropHandle<()> {
+/// Reports the number of photos and alerts periodically, until the returned handle is dropped.
+pub fn spawn_reporter(
+    board: Arc<StatusBoard>,
+    journal: Arc<Journal>,
+    timeline: Arc<Timeline>,
+) -> AbortOnDropHandle<()> {
     AbortOnDropHandle::new(tokio::spawn(async move {
-        for look in 1.. {
-            sleep(LOOK).await;
+        for tick in 1.. {
+            sleep(UPDATE_INTERVAL).await;
             board.count_restarts(&journal);
-            let figures = board.tally(|tally| tally.figures(Way::OnBoard));
+            let stats = board.with_tally(|tally| tally.stats(DetectionRoute::OnBoard));
             let text = format!(
-                "{} photos, {} alerts on the ground, {} wait for a station",
-                figures.images, figures.alerts, figures.waiting
+                "{} photos, {} alerts on the ground, {} waiting for a station",
+                stats.images, stats.alerts, stats.waiting
             );
-            if look % LINE_EVERY == 0 {
-                show.line(&text);
+            if tick % UPDATES_PER_LINE == 0 {
+                timeline.print_line(&text);
             }
-            show.status(text);
+            timeline.set_status(text);
         }
     }))
 }

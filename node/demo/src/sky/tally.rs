@@ -1,171 +1,182 @@
-//! What became of each photo, and how long it took. Waiting is counted in the time of the sky, work in that of
-//! the machine: the two are never added.
+//! Tracks the delivery and latency of each photo. Waiting is reported in simulated time and processing in
+//! real time, so the two are never added.
 
-use super::heavens::SPEED;
+use super::orbits::SPEED;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// A box around a ship: column, row, width, height.
+/// A ship's bounding box: column, row, width and height.
 pub type Rectangle = [u32; 4];
 
-/// What was found on a photo, as the component `sea-alert` says it.
+/// The ships detected in a photo, as reported by the `sea-alert` component.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Alert {
-    /// The photo.
+    /// The photo's number.
     pub image: String,
-    /// Its size.
+    /// The photo's width in pixels.
     pub width: u32,
-    /// Its size.
+    /// The photo's height in pixels.
     pub height: u32,
-    /// How many ships there are.
+    /// Number of ships detected.
     pub count: u32,
-    /// Where the first of them are.
+    /// Bounding boxes of the first ships.
     pub boxes: Vec<Rectangle>,
 }
 
-/// Where ships are found.
+/// The route by which a photo becomes an alert on the ground.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Way {
-    /// On the satellite, which sends what it found.
+pub enum DetectionRoute {
+    /// The satellite detects the ships and sends only the result.
     OnBoard,
-    /// On the ground: the satellite sends the photo.
+    /// The satellite sends the whole photo, and the ships are detected on the ground.
     BentPipe,
 }
 
-/// One photo on one way. Times are milliseconds of real time since the demo began.
+/// The progress of one photo on one route. Times are in milliseconds of real time.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-struct Track {
-    /// What the satellite's node acknowledged, and so may not lose: bytes.
-    sent: Option<u64>,
-    /// When the alert came, after which wait for a station, and after how much work.
-    arrived: Option<Times>,
+struct Delivery {
+    /// Size of the message, once the satellite's node has acknowledged it and so must not lose it.
+    sent_bytes: Option<u64>,
+    /// The alert's latency, once it has arrived.
+    arrived: Option<AlertLatency>,
 }
 
-/// How long an alert took: both in real time.
+/// The latency of an alert, split into waiting and processing. Both are in real time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Times {
-    /// From the photo to the contact in which it went down.
+pub struct AlertLatency {
+    /// Time from taking the photo until the start of the contact in which it was sent down.
     pub wait_ms: u64,
-    /// Finding the ships and sending.
+    /// Time spent on detection and transmission.
     pub work_ms: u64,
 }
 
-impl Times {
-    /// Of a photo that was taken at a time, took so long on board, and of which an alert arrived in, or soon after,
-    /// a contact that began then.
-    pub fn of(taken: u64, on_board_ms: u64, contact_began: u64, arrived: u64) -> Self {
-        let left = taken + on_board_ms;
-        let work_ms = on_board_ms + arrived.saturating_sub(contact_began.max(left));
-        Self { wait_ms: contact_began.saturating_sub(taken), work_ms }
+impl AlertLatency {
+    /// Computes the latency of a photo that was taken at `taken_ms` and processed on board for `on_board_ms`.
+    /// Its alert arrived at `arrived_ms`, during or soon after a contact that started at `contact_start_ms`.
+    pub fn new(taken_ms: u64, on_board_ms: u64, contact_start_ms: u64, arrived_ms: u64) -> Self {
+        let ready_ms = taken_ms + on_board_ms;
+        let work_ms = on_board_ms + arrived_ms.saturating_sub(contact_start_ms.max(ready_ms));
+        Self { wait_ms: contact_start_ms.saturating_sub(taken_ms), work_ms }
     }
 }
 
-/// A photo.
+/// A photo and its progress on both routes.
 #[derive(Debug, Clone)]
 pub struct Photo {
-    /// The satellite that took it, by its place in the cast.
+    /// Index in `MEMBERS` of the satellite that took the photo.
     pub satellite: usize,
-    /// Which part of the sea it shows.
+    /// Index of the image crop that the photo shows.
     pub scene: usize,
-    /// When it was taken.
-    pub taken: u64,
-    /// What the satellite found, once it looked, and how long that took.
-    pub found: Option<(Alert, u64)>,
-    on_board: Track,
-    bent_pipe: Track,
+    /// Time at which the photo was taken, in milliseconds since the demo started.
+    pub taken_ms: u64,
+    /// The result of on-board detection and its duration in milliseconds, once it has run.
+    pub detection: Option<(Alert, u64)>,
+    on_board: Delivery,
+    bent_pipe: Delivery,
 }
 
-/// All photos by their numbers.
+/// All photos, by number.
 #[derive(Debug, Default)]
 pub struct Tally {
     photos: BTreeMap<u32, Photo>,
 }
 
-/// What one way comes to.
+/// The statistics of one detection route.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Figures {
-    /// Photos on this way.
+pub struct RouteStats {
+    /// Number of photos that took this route.
     pub images: u64,
-    /// Alerts on the ground.
+    /// Number of alerts that reached the ground.
     pub alerts: u64,
-    /// What is still on its way.
+    /// Number of messages still in transit.
     pub waiting: u64,
-    /// Waiting for a station, in the time of the sky.
+    /// Median wait for a ground station, in simulated time.
     pub wait_p50_ms: Option<u64>,
-    /// See `wait_p50_ms`.
+    /// 95th percentile of the wait for a ground station, in simulated time.
     pub wait_p95_ms: Option<u64>,
-    /// Finding ships and sending, in real time.
+    /// Median time for detection and transmission, in real time.
     pub work_p50_ms: Option<u64>,
-    /// See `work_p50_ms`.
+    /// 95th percentile of the time for detection and transmission, in real time.
     pub work_p95_ms: Option<u64>,
-    /// Bytes of messages that went down.
+    /// Total size of the messages that reached the ground.
     pub bytes: u64,
 }
 
 impl Tally {
-    /// A satellite takes a photo; gives its number.
-    pub fn take(&mut self, satellite: usize, scene: usize, taken: u64) -> u32 {
+    /// Records that a satellite took a photo, and returns the photo's number.
+    pub fn add_photo(&mut self, satellite: usize, scene: usize, taken_ms: u64) -> u32 {
         let number = self.photos.last_key_value().map_or(1, |(last, _)| last + 1);
-        let (on_board, bent_pipe) = (Track::default(), Track::default());
-        self.photos.insert(number, Photo { satellite, scene, taken, found: None, on_board, bent_pipe });
+        let (on_board, bent_pipe) = (Delivery::default(), Delivery::default());
+        self.photos
+            .insert(number, Photo { satellite, scene, taken_ms, detection: None, on_board, bent_pipe });
         number
     }
 
-    /// A photo.
+    /// Returns the photo with this number.
     pub fn photo(&self, number: u32) -> Option<&Photo> {
         self.photos.get(&number)
     }
 
-    /// The last photo on which the satellite has looked for ships.
+    /// Returns the latest photo that has been processed on board, with its number.
     pub fn latest(&self) -> Option<(u32, &Photo)> {
-        self.photos.iter().rfind(|(_, photo)| photo.found.is_some()).map(|(number, photo)| (*number, photo))
+        self.photos
+            .iter()
+            .rfind(|(_, photo)| photo.detection.is_some())
+            .map(|(number, photo)| (*number, photo))
     }
 
-    /// The satellite looked at its photo, and published what it found. Its alert may be on the ground already.
-    pub fn on_found(&mut self, number: u32, alert: Alert, took_ms: u64, bytes: u64) {
+    /// Records that a satellite processed a photo and published the result. The alert may already have
+    /// reached the ground.
+    pub fn on_detection(&mut self, number: u32, alert: Alert, took_ms: u64, bytes: u64) {
         let Some(photo) = self.photos.get_mut(&number) else { return };
         if alert.count > 0 {
-            photo.on_board.sent = Some(bytes);
+            photo.on_board.sent_bytes = Some(bytes);
         }
-        photo.found = Some((alert, took_ms));
+        photo.detection = Some((alert, took_ms));
     }
 
-    /// The satellite took the photo itself over to send it.
-    pub fn on_sent_whole(&mut self, number: u32, bytes: u64) {
+    /// Records that a satellite accepted the whole photo for sending.
+    pub fn on_photo_sent(&mut self, number: u32, bytes: u64) {
         if let Some(photo) = self.photos.get_mut(&number) {
-            photo.bent_pipe.sent = Some(bytes);
+            photo.bent_pipe.sent_bytes = Some(bytes);
         }
     }
 
-    /// An alert is on the ground. The same may come again, and counts once. `contact_began` says when the last pass
-    /// of a satellite began.
-    pub fn on_alert(&mut self, way: Way, number: u32, at: u64, contact_began: impl Fn(usize) -> u64) {
+    /// Records that an alert reached the ground. Duplicates count once. `contact_start` returns the start of
+    /// a satellite's last pass.
+    pub fn on_alert(
+        &mut self,
+        route: DetectionRoute,
+        number: u32,
+        at: u64,
+        contact_start: impl Fn(usize) -> u64,
+    ) {
         let Some(photo) = self.photos.get_mut(&number) else { return };
-        let on_board_ms = match (way, &photo.found) {
-            (Way::OnBoard, Some((_, took_ms))) => *took_ms,
+        let on_board_ms = match (route, &photo.detection) {
+            (DetectionRoute::OnBoard, Some((_, took_ms))) => *took_ms,
             _ => 0,
         };
-        let times = Times::of(photo.taken, on_board_ms, contact_began(photo.satellite), at);
-        photo.track_mut(way).arrived.get_or_insert(times);
+        let times = AlertLatency::new(photo.taken_ms, on_board_ms, contact_start(photo.satellite), at);
+        photo.delivery_mut(route).arrived.get_or_insert(times);
     }
 
-    /// What one way comes to.
-    pub fn figures(&self, way: Way) -> Figures {
-        let tracks: Vec<Track> = self.photos.values().map(|photo| photo.track(way)).collect();
-        let arrived: Vec<Times> = tracks.iter().filter_map(|track| track.arrived).collect();
-        let times = |of: fn(&Times) -> u64| {
-            let mut all: Vec<u64> = arrived.iter().map(of).collect();
+    /// Computes the statistics of one route.
+    pub fn stats(&self, route: DetectionRoute) -> RouteStats {
+        let tracks: Vec<Delivery> = self.photos.values().map(|photo| photo.delivery(route)).collect();
+        let arrived: Vec<AlertLatency> = tracks.iter().filter_map(|track| track.arrived).collect();
+        let times = |field: fn(&AlertLatency) -> u64| {
+            let mut all: Vec<u64> = arrived.iter().map(field).collect();
             all.sort_unstable();
             all
         };
         let (waits, works) = (times(|t| t.wait_ms * SPEED), times(|t| t.work_ms));
-        let images = match way {
-            Way::OnBoard => self.photos.values().filter(|photo| photo.found.is_some()).count(),
-            Way::BentPipe => tracks.iter().filter(|track| track.sent.is_some()).count(),
+        let images = match route {
+            DetectionRoute::OnBoard => self.photos.values().filter(|photo| photo.detection.is_some()).count(),
+            DetectionRoute::BentPipe => tracks.iter().filter(|track| track.sent_bytes.is_some()).count(),
         };
-        Figures {
+        RouteStats {
             images: images as u64,
             alerts: arrived.len() as u64,
             waiting: tracks.iter().filter(|track| track.is_waiting()).count() as u64,
@@ -173,39 +184,39 @@ impl Tally {
             wait_p95_ms: percentile(&waits, 95),
             work_p50_ms: percentile(&works, 50),
             work_p95_ms: percentile(&works, 95),
-            bytes: tracks.iter().filter(|t| t.arrived.is_some()).filter_map(|t| t.sent).sum(),
+            bytes: tracks.iter().filter(|t| t.arrived.is_some()).filter_map(|t| t.sent_bytes).sum(),
         }
     }
 }
 
 impl Photo {
-    /// Whether an alert of this way is on the ground.
-    pub fn has_arrived(&self, way: Way) -> bool {
-        self.track(way).arrived.is_some()
+    /// Returns whether the photo's alert on this route has reached the ground.
+    pub fn has_arrived(&self, route: DetectionRoute) -> bool {
+        self.delivery(route).arrived.is_some()
     }
 
-    fn track(&self, way: Way) -> Track {
-        match way {
-            Way::OnBoard => self.on_board,
-            Way::BentPipe => self.bent_pipe,
+    fn delivery(&self, route: DetectionRoute) -> Delivery {
+        match route {
+            DetectionRoute::OnBoard => self.on_board,
+            DetectionRoute::BentPipe => self.bent_pipe,
         }
     }
 
-    fn track_mut(&mut self, way: Way) -> &mut Track {
-        match way {
-            Way::OnBoard => &mut self.on_board,
-            Way::BentPipe => &mut self.bent_pipe,
+    fn delivery_mut(&mut self, route: DetectionRoute) -> &mut Delivery {
+        match route {
+            DetectionRoute::OnBoard => &mut self.on_board,
+            DetectionRoute::BentPipe => &mut self.bent_pipe,
         }
     }
 }
 
-impl Track {
+impl Delivery {
     fn is_waiting(&self) -> bool {
-        self.sent.is_some() && self.arrived.is_none()
+        self.sent_bytes.is_some() && self.arrived.is_none()
     }
 }
 
-/// The smallest value that this share, in percent, of all does not exceed (nearest rank).
+/// Returns the nearest-rank percentile of sorted values, or `None` if there are none.
 fn percentile(sorted: &[u64], percent: usize) -> Option<u64> {
     sorted.get((sorted.len() * percent).div_ceil(100).saturating_sub(1)).copied()
 }
@@ -226,29 +237,35 @@ mod tests {
     }
 
     #[test]
-    fn waiting_for_a_station_is_told_apart_from_work() {
-        // It looked for 200 ms in the dark, waited until 30 s, and the alert needed another 400 ms.
-        assert_eq!(Times::of(10_000, 200, 30_000, 30_400), Times { wait_ms: 20_000, work_ms: 600 });
-        // In reach of a station all is work.
-        assert_eq!(Times::of(10_000, 200, 9_000, 10_500), Times { wait_ms: 0, work_ms: 500 });
-        // The contact began while it looked.
-        assert_eq!(Times::of(10_000, 200, 10_100, 10_500), Times { wait_ms: 100, work_ms: 500 });
+    fn waiting_for_a_station_is_separated_from_processing() {
+        // Detection took 200 ms between contacts, the next contact started at 30 s, and sending took 400 ms.
+        assert_eq!(
+            AlertLatency::new(10_000, 200, 30_000, 30_400),
+            AlertLatency { wait_ms: 20_000, work_ms: 600 }
+        );
+        // During a contact, all time counts as processing.
+        assert_eq!(AlertLatency::new(10_000, 200, 9_000, 10_500), AlertLatency { wait_ms: 0, work_ms: 500 });
+        // The contact started during detection.
+        assert_eq!(
+            AlertLatency::new(10_000, 200, 10_100, 10_500),
+            AlertLatency { wait_ms: 100, work_ms: 500 }
+        );
     }
 
     #[test]
-    fn an_alert_that_comes_twice_counts_once_and_one_that_was_sent_waits() {
+    fn a_duplicate_alert_counts_once_and_an_undelivered_one_is_waiting() {
         let mut tally = Tally::default();
-        let (first, second) = (tally.take(8, 0, 10_000), tally.take(8, 1, 20_000));
-        tally.on_found(first, alert(2), 200, 300);
-        tally.on_found(second, alert(0), 200, 300);
-        tally.on_sent_whole(first, 90_000);
-        assert_eq!(tally.figures(Way::OnBoard).waiting, 1, "no ship, no alert");
-        tally.on_alert(Way::OnBoard, first, 30_400, |_| 30_000);
-        tally.on_alert(Way::OnBoard, first, 90_000, |_| 80_000);
-        let figures = tally.figures(Way::OnBoard);
-        assert_eq!((figures.images, figures.alerts, figures.waiting, figures.bytes), (2, 1, 0, 300));
-        assert_eq!((figures.wait_p50_ms, figures.work_p95_ms), (Some(1_200_000), Some(600)));
-        let pipe = tally.figures(Way::BentPipe);
+        let (first, second) = (tally.add_photo(8, 0, 10_000), tally.add_photo(8, 1, 20_000));
+        tally.on_detection(first, alert(2), 200, 300);
+        tally.on_detection(second, alert(0), 200, 300);
+        tally.on_photo_sent(first, 90_000);
+        assert_eq!(tally.stats(DetectionRoute::OnBoard).waiting, 1, "no ship, no alert");
+        tally.on_alert(DetectionRoute::OnBoard, first, 30_400, |_| 30_000);
+        tally.on_alert(DetectionRoute::OnBoard, first, 90_000, |_| 80_000);
+        let stats = tally.stats(DetectionRoute::OnBoard);
+        assert_eq!((stats.images, stats.alerts, stats.waiting, stats.bytes), (2, 1, 0, 300));
+        assert_eq!((stats.wait_p50_ms, stats.work_p95_ms), (Some(1_200_000), Some(600)));
+        let pipe = tally.stats(DetectionRoute::BentPipe);
         assert_eq!((pipe.images, pipe.waiting, pipe.bytes, pipe.wait_p50_ms), (1, 1, 0, None));
     }
 }

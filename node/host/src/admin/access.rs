@@ -1,5 +1,6 @@
-//! Who may use the API over TCP: whoever shows a token. There are two, one of which only reads. Pages of
-//! other sites reach nothing: a browser that was led here under their name is turned away.
+//! Access control for the admin API over TCP. Requests need one of two bearer tokens: read-only or full
+//! access. Requests whose `Host` header is not loopback are rejected, which prevents DNS rebinding by other
+//! sites.
 
 use super::bind_error::BindError;
 use axum::extract::{Request, State};
@@ -18,8 +19,9 @@ use std::net::IpAddr;
 use std::path::Path;
 use std::sync::Arc;
 
-/// What answers may do in a browser: run what this node serves, and ask this node.
-const SECURITY: [(HeaderName, &str); 6] = [
+/// Security headers added to every response. They restrict a browser to loading from, and connecting to, this
+/// node.
+const SECURITY_HEADERS: [(HeaderName, &str); 6] = [
     (
         CONTENT_SECURITY_POLICY,
         "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
@@ -30,61 +32,64 @@ const SECURITY: [(HeaderName, &str); 6] = [
     (X_FRAME_OPTIONS, "DENY"),
     (REFERRER_POLICY, "no-referrer"),
     (HeaderName::from_static("cross-origin-resource-policy"), "same-origin"),
-    // What is shown is true now, and a page belongs to the node that served it.
+    // Responses show current state, and a page is specific to the node that served it.
     (CACHE_CONTROL, "no-store"),
 ];
 
-/// What a token allows.
+/// The access level that a token grants.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Access {
-    /// To read, but neither secrets nor the environment of guests.
+    /// Read-only access, excluding secrets and the environment variables of guests.
     Read,
-    /// All that the socket allows.
-    Change,
+    /// Full access, equivalent to the Unix socket.
+    Full,
 }
 
-/// The tokens of a node.
+/// The bearer tokens of a node.
 #[derive(Debug, Clone)]
 pub struct Tokens {
     read: String,
-    change: String,
+    full: String,
 }
 
 impl Tokens {
-    /// The tokens in a state directory; those that are missing are drawn.
-    pub fn of(dir: &StateDir) -> Result<Self, BindError> {
-        Ok(Self { read: token(dir, &dir.read_token())?, change: token(dir, &dir.token())? })
+    /// Loads the tokens from a state directory, generating any that are missing.
+    pub fn load_or_create(dir: &StateDir) -> Result<Self, BindError> {
+        Ok(Self {
+            read: load_or_create_token(dir, &dir.read_token())?,
+            full: load_or_create_token(dir, &dir.token())?,
+        })
     }
 
-    /// One token for both, which lasts as long as the process.
-    pub fn drawn() -> io::Result<Self> {
+    /// Generates a single in-memory token for both access levels.
+    pub fn ephemeral() -> io::Result<Self> {
         let token = data_encoding::HEXLOWER.encode(&random_bytes::<32>()?);
-        Ok(Self { read: token.clone(), change: token })
+        Ok(Self { read: token.clone(), full: token })
     }
 
-    /// The text of a token.
-    pub fn text(&self, access: Access) -> &str {
+    /// Returns the token for an access level.
+    pub fn token_for(&self, access: Access) -> &str {
         match access {
             Access::Read => &self.read,
-            Access::Change => &self.change,
+            Access::Full => &self.full,
         }
     }
 
-    fn access(&self, given: &str) -> Option<Access> {
-        // Compared by hash: how long it takes says nothing about the token.
-        let is = |token: &str| blake3::hash(given.as_bytes()) == blake3::hash(token.as_bytes());
-        [Access::Change, Access::Read].into_iter().find(|access| is(self.text(*access)))
+    fn access_for(&self, given: &str) -> Option<Access> {
+        // Compare hashes, so that timing reveals nothing about the token.
+        let equals = |token: &str| blake3::hash(given.as_bytes()) == blake3::hash(token.as_bytes());
+        [Access::Full, Access::Read].into_iter().find(|access| equals(self.token_for(*access)))
     }
 }
 
-/// A token: drawn once, kept for the owner to read.
-fn token(dir: &StateDir, path: &Path) -> Result<String, BindError> {
+/// Reads the token at `path`, or generates one and stores it there, readable only by the owner.
+fn load_or_create_token(dir: &StateDir, path: &Path) -> Result<String, BindError> {
     if dir.has(path)? {
-        let kept =
+        let stored =
             String::from_utf8_lossy(&dir.read(path)?).trim_matches(['\0', ' ', '\t', '\r', '\n']).to_owned();
-        // Emptied by a power cut: an empty token would be everybody's.
-        if !kept.is_empty() {
-            return Ok(kept);
+        // A power failure can leave the file empty, and an empty token would let any client in.
+        if !stored.is_empty() {
+            return Ok(stored);
         }
     }
     let bytes: [u8; 32] =
@@ -94,9 +99,10 @@ fn token(dir: &StateDir, path: &Path) -> Result<String, BindError> {
     Ok(token)
 }
 
-/// Around all that is served over TCP: notes what the token of a request allows, and refuses wrong ones.
-pub async fn identify(State(tokens): State<Arc<Tokens>>, mut request: Request, next: Next) -> Response {
-    let mut response = match identified(&tokens, &request) {
+/// Middleware for all TCP requests: rejects an invalid host or token, records the token's access level in the
+/// request, and adds the security headers.
+pub async fn authenticate(State(tokens): State<Arc<Tokens>>, mut request: Request, next: Next) -> Response {
+    let mut response = match check_request(&tokens, &request) {
         Ok(access) => {
             if let Some(access) = access {
                 request.extensions_mut().insert(access);
@@ -105,56 +111,57 @@ pub async fn identify(State(tokens): State<Arc<Tokens>>, mut request: Request, n
         }
         Err(refusal) => refusal.into_response(),
     };
-    for (name, value) in SECURITY {
+    for (name, value) in SECURITY_HEADERS {
         response.headers_mut().insert(name, HeaderValue::from_static(value));
     }
     response
 }
 
-fn identified(tokens: &Tokens, request: &Request) -> Result<Option<Access>, ApiError> {
+fn check_request(tokens: &Tokens, request: &Request) -> Result<Option<Access>, ApiError> {
     let host = request.headers().get(HOST).and_then(|host| host.to_str().ok());
-    if !host.is_some_and(is_this_machine) {
+    if !host.is_some_and(is_loopback_host) {
         return Err(ApiError::new(
             StatusCode::MISDIRECTED_REQUEST,
-            "the admin API answers to localhost and to addresses of loopback only, and the request names another host",
+            "the admin API accepts only localhost or a loopback address as the host, but the request names \
+             another host",
         )
         .fix("open it as http://localhost:PORT; from another machine, forward the port with ssh -L"));
     }
     let Some(given) = request.headers().get(AUTHORIZATION) else { return Ok(None) };
     let given = given.to_str().ok().and_then(|value| value.strip_prefix("Bearer "));
-    let access = given.and_then(|given| tokens.access(given.trim()));
-    access.map(Some).ok_or_else(|| unauthorised("this is not the token of"))
+    let access = given.and_then(|given| tokens.access_for(given.trim()));
+    access.map(Some).ok_or_else(|| unauthorised("invalid token for"))
 }
 
-/// Whether a `Host` header names loopback, on whatever port: the port may be a forwarded one.
-fn is_this_machine(host: &str) -> bool {
+/// Returns whether a `Host` header names loopback. Any port is accepted, because the port may be forwarded.
+fn is_loopback_host(host: &str) -> bool {
     let Ok(authority) = host.parse::<Authority>() else { return false };
     let name = authority.host();
     let address = name.trim_start_matches('[').trim_end_matches(']').parse::<IpAddr>();
     name.eq_ignore_ascii_case("localhost") || address.is_ok_and(|ip| ip.is_loopback())
 }
 
-fn unauthorised(what: &str) -> ApiError {
-    ApiError::new(StatusCode::UNAUTHORIZED, format!("{what} this node's admin API on TCP")).fix(
-        "send `Authorization: Bearer …` with the text of read.token in the state directory, \
-             or of admin.token where something is to be changed",
+fn unauthorised(problem: &str) -> ApiError {
+    ApiError::new(StatusCode::UNAUTHORIZED, format!("{problem} this node's admin API on TCP")).fix(
+        "send `Authorization: Bearer …` with the contents of read.token in the state directory, or of \
+         admin.token to make changes",
     )
 }
 
-/// Lets through whoever may read.
-pub async fn to_read(request: Request, next: Next) -> Response {
+/// Middleware that requires at least read-only access.
+pub async fn require_read_access(request: Request, next: Next) -> Response {
     match request.extensions().get::<Access>() {
         Some(_) => next.run(request).await,
         None => unauthorised("a token is needed for").into_response(),
     }
 }
 
-/// Lets through whoever may do everything.
-pub async fn to_change(request: Request, next: Next) -> Response {
+/// Middleware that requires full access.
+pub async fn require_full_access(request: Request, next: Next) -> Response {
     match request.extensions().get::<Access>() {
-        Some(Access::Change) => next.run(request).await,
-        Some(Access::Read) => ApiError::new(StatusCode::FORBIDDEN, "this token only reads")
-            .fix("use the text of admin.token in the state directory")
+        Some(Access::Full) => next.run(request).await,
+        Some(Access::Read) => ApiError::new(StatusCode::FORBIDDEN, "this token is read-only")
+            .fix("use the contents of admin.token in the state directory")
             .into_response(),
         None => unauthorised("a token is needed for").into_response(),
     }
@@ -165,14 +172,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_names_of_this_machine_are_answered_to() {
+    fn only_loopback_hosts_are_accepted() {
         for host in ["localhost", "LOCALHOST:8082", "127.0.0.1:9", "127.8.8.8", "[::1]:8082", "[::1]"] {
-            assert!(is_this_machine(host), "{host}");
+            assert!(is_loopback_host(host), "{host}");
         }
         for host in
             ["", "example.org", "localhost.example.org:8082", "10.0.0.1:8082", "127.0.0.1.nip.io", "@"]
         {
-            assert!(!is_this_machine(host), "{host}");
+            assert!(!is_loopback_host(host), "{host}");
         }
     }
 }

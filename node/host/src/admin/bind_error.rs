@@ -6,7 +6,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-/// Why the admin API cannot listen.
+/// An error from binding the admin API's listeners.
 #[derive(Debug, thiserror::Error)]
 pub enum BindError {
     /// The state directory cannot be used.
@@ -15,21 +15,21 @@ pub enum BindError {
     /// The socket cannot be opened.
     #[error("the admin API cannot listen on {}: {source}", path.display())]
     Socket {
-        /// Where.
+        /// The path of the socket.
         path: PathBuf,
-        /// What the operating system says.
+        /// The underlying I/O error.
         source: io::Error,
     },
     /// The port cannot be opened.
     #[error("the admin API cannot listen on {address}: {source}; choose another --port")]
     Port {
-        /// Where.
+        /// The address that could not be bound.
         address: SocketAddr,
-        /// What the operating system says.
+        /// The underlying I/O error.
         source: io::Error,
     },
-    /// The address can be reached from elsewhere.
-    #[error("the admin API listens on loopback only, and {0} is not")]
+    /// The requested address is not a loopback address.
+    #[error("the admin API can listen only on loopback, and {0} is not a loopback address")]
     NotLoopback(SocketAddr),
 }
 

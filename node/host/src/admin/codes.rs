@@ -1,5 +1,5 @@
-//! Codes that open the dashboard once. A command that starts a browser can be seen by every user of the
-//! machine, so that it names such a code, and no token.
+//! One-time codes for opening the dashboard. The command line that starts a browser is visible to all users
+//! of the machine, so it contains such a code instead of a token.
 
 use super::access::Access;
 use orbweave_dir::random_bytes;
@@ -8,33 +8,33 @@ use std::io;
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-/// Codes that wait; the oldest makes room.
+/// Maximum number of unredeemed codes. The oldest is evicted first.
 const CODES_MAX: usize = 8;
-/// A browser that starts has asked by then.
-const LIFE: Duration = Duration::from_secs(60);
+/// Time for which a code is valid: long enough for a browser to start.
+const CODE_TTL: Duration = Duration::from_secs(60);
 
-/// Codes that were drawn and not used.
+/// The issued codes that have not been redeemed.
 #[derive(Debug, Default)]
-pub struct Codes(Mutex<VecDeque<(String, Access, Instant)>>);
+pub struct OneTimeCodes(Mutex<VecDeque<(String, Access, Instant)>>);
 
-impl Codes {
-    /// A new code, which is worth a token.
-    pub fn draw(&self, access: Access, now: Instant) -> io::Result<String> {
+impl OneTimeCodes {
+    /// Issues a code that can be exchanged for the token with the given access level.
+    pub fn issue(&self, access: Access, now: Instant) -> io::Result<String> {
         let code = data_encoding::HEXLOWER.encode(&random_bytes::<16>()?);
         let mut codes = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if codes.len() == CODES_MAX {
             codes.pop_front();
         }
-        codes.push_back((code.clone(), access, now + LIFE));
+        codes.push_back((code.clone(), access, now + CODE_TTL));
         Ok(code)
     }
 
-    /// What a code is worth, for the first who shows it in time.
+    /// Consumes a code and returns its access level, or `None` if it is unknown, used or expired.
     pub fn redeem(&self, given: &str, now: Instant) -> Option<Access> {
         let mut codes = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        codes.retain(|(_, _, ends)| *ends > now);
-        let place = codes.iter().position(|(code, ..)| code == given)?;
-        codes.remove(place).map(|(_, access, _)| access)
+        codes.retain(|(_, _, expires_at)| *expires_at > now);
+        let index = codes.iter().position(|(code, ..)| code == given)?;
+        codes.remove(index).map(|(_, access, _)| access)
     }
 }
 
@@ -43,16 +43,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_code_works_once_and_not_for_long() {
-        let (codes, now) = (Codes::default(), Instant::now());
-        let code = codes.draw(Access::Read, now).unwrap();
+    fn a_code_works_once_and_expires() {
+        let (codes, now) = (OneTimeCodes::default(), Instant::now());
+        let code = codes.issue(Access::Read, now).unwrap();
         assert_eq!(codes.redeem("0", now), None);
         assert_eq!(codes.redeem(&code, now), Some(Access::Read));
         assert_eq!(codes.redeem(&code, now), None);
-        let late = codes.draw(Access::Change, now).unwrap();
-        assert_eq!(codes.redeem(&late, now + LIFE), None);
-        let first = codes.draw(Access::Read, now).unwrap();
-        (0..CODES_MAX).for_each(|_| drop(codes.draw(Access::Read, now).unwrap()));
-        assert_eq!(codes.redeem(&first, now), None, "it made room");
+        let late = codes.issue(Access::Full, now).unwrap();
+        assert_eq!(codes.redeem(&late, now + CODE_TTL), None);
+        let first = codes.issue(Access::Read, now).unwrap();
+        (0..CODES_MAX).for_each(|_| drop(codes.issue(Access::Read, now).unwrap()));
+        assert_eq!(codes.redeem(&first, now), None, "the oldest code was evicted");
     }
 }

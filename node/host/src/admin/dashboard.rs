@@ -1,8 +1,8 @@
-//! The dashboard: a page that this node serves itself, on loopback. Where the API does not listen there, it
-//! begins to as soon as its owner wants to see the page.
+//! The web dashboard, which the node serves on loopback. If the admin API is not yet listening there, it
+//! starts to when the node's owner first opens the dashboard.
 
 use super::access::{self, Access, Tokens};
-use super::codes::Codes;
+use super::codes::OneTimeCodes;
 use super::shared::Api;
 use axum::extract::State;
 use axum::extract::rejection::JsonRejection;
@@ -24,7 +24,8 @@ use tokio_util::sync::CancellationToken;
 
 pub use orbweave_api::dashboard::{DashboardRequest, DashboardResponse};
 
-/// What `ui/build` makes: each file with its path and type, compressed with gzip, as every browser takes it.
+/// The output of `ui/build`: each file's path, content type and contents. The contents are gzip-compressed,
+/// which all browsers accept.
 pub(super) const ASSETS: [(&str, &str, &[u8]); 6] = [
     ("/", "text/html; charset=utf-8", include_bytes!("../../../../ui/dist/index.html.gz")),
     ("/app.js", "text/javascript; charset=utf-8", include_bytes!("../../../../ui/dist/app.js.gz")),
@@ -34,7 +35,7 @@ pub(super) const ASSETS: [(&str, &str, &[u8]); 6] = [
     ("/licences.txt", "text/plain; charset=utf-8", include_bytes!("../../../../ui/dist/licences.txt.gz")),
 ];
 
-/// Asks for the token that a code is worth.
+/// A request to exchange a one-time code for a token.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
@@ -42,19 +43,19 @@ pub(super) struct CodeRequest {
     pub(super) code: String,
 }
 
-/// A token.
+/// The token issued in exchange for a one-time code.
 #[derive(Debug, Serialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(super) struct TokenResponse {
     pub(super) token: String,
 }
 
-/// A file of the page by its path: its type, and its bytes as gzip compressed them.
+/// Returns the content type and gzip-compressed contents of the dashboard file at `path`.
 pub fn asset(path: &str) -> Option<(&'static str, &'static [u8])> {
     ASSETS.iter().find(|(name, ..)| *name == path).map(|(_, content_type, bytes)| (*content_type, *bytes))
 }
 
-/// The page. It holds nothing of the mesh, so that it needs no token.
+/// Returns the routes for the dashboard's static files. They contain no mesh data, so they require no token.
 pub(super) fn assets<S: Clone + Send + Sync + 'static>() -> Router<S> {
     ASSETS.into_iter().fold(Router::new(), |router, (path, content_type, bytes)| {
         let headers = [(CONTENT_TYPE, content_type), (CONTENT_ENCODING, "gzip")];
@@ -65,132 +66,139 @@ pub(super) fn assets<S: Clone + Send + Sync + 'static>() -> Router<S> {
 /// `POST /v1/dashboard`
 pub(super) async fn open<B: Backend>(
     State(api): Api<B>,
-    Extension(door): Extension<Arc<Door>>,
+    Extension(door): Extension<Arc<LoopbackHandle>>,
     request: Result<Json<DashboardRequest>, JsonRejection>,
 ) -> Result<Json<DashboardResponse>, ApiError> {
     let Json(request) = request.map_err(|e| ApiError::bad_request(e.body_text()))?;
     let http = api.backend.status().await.ports.http;
     let ip = if http.ip().is_loopback() { http.ip() } else { IpAddr::V4(Ipv4Addr::LOCALHOST) };
-    // Where `--admin-tcp` would have it.
-    let wanted = SocketAddr::new(ip, http.port().saturating_add(2));
-    let Opened { address, tokens } = door.open(wanted).await?;
-    let access = if request.may_change { Access::Change } else { Access::Read };
-    let code = door.codes.draw(access, Instant::now()).map_err(|e| ApiError::internal(e.to_string()))?;
-    Ok(Json(DashboardResponse::new(address, tokens.text(access).to_owned(), code)))
+    // The port that `--admin-tcp` would use.
+    let preferred = SocketAddr::new(ip, http.port().saturating_add(2));
+    let LoopbackEndpoint { address, tokens } = door.open(preferred).await?;
+    let access = if request.may_change { Access::Full } else { Access::Read };
+    let code = door.codes.issue(access, Instant::now()).map_err(|e| ApiError::internal(e.to_string()))?;
+    Ok(Json(DashboardResponse::new(address, tokens.token_for(access).to_owned(), code)))
 }
 
-/// `POST /v1/dashboard/token`: for whoever has a code, and so no token yet.
+/// Handles `POST /v1/dashboard/token`: exchanges a one-time code for a token. Requires no token itself.
 pub(super) async fn redeem(
-    Extension(door): Extension<Arc<Door>>,
+    Extension(door): Extension<Arc<LoopbackHandle>>,
     request: Result<Json<CodeRequest>, JsonRejection>,
 ) -> Result<Json<TokenResponse>, ApiError> {
     let Json(CodeRequest { code }) = request.map_err(|e| ApiError::bad_request(e.body_text()))?;
-    let worth = door.codes.redeem(&code, Instant::now()).ok_or_else(|| {
-        ApiError::new(
-            StatusCode::UNAUTHORIZED,
-            "this address opens the page once, and was used or is too old",
-        )
-        .fix("run `orbweave ui` again")
+    let access = door.codes.redeem(&code, Instant::now()).ok_or_else(|| {
+        ApiError::new(StatusCode::UNAUTHORIZED, "this one-time link has already been used or has expired")
+            .fix("run `orbweave ui` again")
     })?;
-    // It was drawn where the door is open.
+    // A code is issued only after the listener is open, so this just returns its tokens.
     let tokens = door.open(SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0)).await?.tokens;
-    Ok(Json(TokenResponse { token: tokens.text(worth).to_owned() }))
+    Ok(Json(TokenResponse { token: tokens.token_for(access).to_owned() }))
 }
 
-/// Opens the API on loopback for whoever may ask for that.
-pub(super) struct Door {
-    wishes: mpsc::Sender<Wish>,
-    codes: Codes,
+/// A handle for opening the loopback listener on demand, and for issuing one-time codes.
+pub(super) struct LoopbackHandle {
+    requests: mpsc::Sender<ListenRequest>,
+    codes: OneTimeCodes,
 }
 
-struct Wish {
-    wanted: SocketAddr,
-    answer: oneshot::Sender<Result<Opened, ApiError>>,
+struct ListenRequest {
+    preferred_address: SocketAddr,
+    reply: oneshot::Sender<Result<LoopbackEndpoint, ApiError>>,
 }
 
-/// The API on loopback.
+/// The address and tokens of the open loopback listener.
 #[derive(Debug, Clone)]
-struct Opened {
+struct LoopbackEndpoint {
     address: SocketAddr,
     tokens: Arc<Tokens>,
 }
 
-impl Door {
-    /// The door, and what [`serve`] hears of it.
-    pub(super) fn new() -> (Self, Wishes) {
-        let (door, wishes) = mpsc::channel(1);
-        (Self { wishes: door, codes: Codes::default() }, Wishes(wishes))
+impl LoopbackHandle {
+    /// Creates the handle, and the receiver to pass to [`serve`].
+    pub(super) fn new() -> (Self, ListenRequests) {
+        let (sender, requests) = mpsc::channel(1);
+        (Self { requests: sender, codes: OneTimeCodes::default() }, ListenRequests(requests))
     }
 
-    async fn open(&self, wanted: SocketAddr) -> Result<Opened, ApiError> {
+    async fn open(&self, preferred: SocketAddr) -> Result<LoopbackEndpoint, ApiError> {
         let stopping = || ApiError::unavailable("the node is stopping");
-        let (answer, answered) = oneshot::channel();
-        self.wishes.send(Wish { wanted, answer }).await.map_err(|_| stopping())?;
-        answered.await.map_err(|_| stopping())?
+        let (reply, response) = oneshot::channel();
+        self.requests
+            .send(ListenRequest { preferred_address: preferred, reply })
+            .await
+            .map_err(|_| stopping())?;
+        response.await.map_err(|_| stopping())?
     }
 }
 
-/// Wishes that the API listens on loopback.
-pub(super) struct Wishes(mpsc::Receiver<Wish>);
+/// The receiver for requests to open the loopback listener.
+pub(super) struct ListenRequests(mpsc::Receiver<ListenRequest>);
 
-/// Serves the API on loopback: from the start on, or from the first wish.
+/// Serves the API on loopback: immediately if a listener is given, and otherwise from the first request to
+/// open one.
 pub(super) async fn serve(
     opened: Option<(TcpListener, Tokens)>,
     dir: StateDir,
     routes: Router,
-    mut wishes: Wishes,
+    mut requests: ListenRequests,
     stop: CancellationToken,
 ) -> io::Result<()> {
     let (listener, opened) = match opened {
         Some((listener, tokens)) => {
-            let opened = Opened { address: listener.local_addr()?, tokens: Arc::new(tokens) };
+            let opened = LoopbackEndpoint { address: listener.local_addr()?, tokens: Arc::new(tokens) };
             (listener, opened)
         }
         None => tokio::select! {
-            opened = first(&dir, &mut wishes) => match opened {
+            opened = bind_on_first_request(&dir, &mut requests) => match opened {
                 Some(opened) => opened,
                 None => return Ok(()),
             },
             () = stop.cancelled() => return Ok(()),
         },
     };
-    let guarded = routes.layer(middleware::from_fn_with_state(opened.tokens.clone(), access::identify));
+    let guarded = routes.layer(middleware::from_fn_with_state(opened.tokens.clone(), access::authenticate));
     let serving = axum::serve(listener, guarded).with_graceful_shutdown(stop.cancelled_owned());
-    let telling = async {
-        while let Some(wish) = wishes.0.recv().await {
-            let _ = wish.answer.send(Ok(opened.clone()));
+    let replying = async {
+        while let Some(request) = requests.0.recv().await {
+            let _ = request.reply.send(Ok(opened.clone()));
         }
         std::future::pending().await
     };
     tokio::select! {
         served = serving.into_future() => served,
-        never = telling => never,
+        never = replying => never,
     }
 }
 
-/// Waits until somebody wants the page and a port can be had for it.
-async fn first(dir: &StateDir, wishes: &mut Wishes) -> Option<(TcpListener, Opened)> {
+/// Waits until a request to open the listener succeeds. Returns `None` if the channel closes.
+async fn bind_on_first_request(
+    dir: &StateDir,
+    requests: &mut ListenRequests,
+) -> Option<(TcpListener, LoopbackEndpoint)> {
     loop {
-        let Wish { wanted, answer } = wishes.0.recv().await?;
-        match begin(dir, wanted).await {
+        let ListenRequest { preferred_address: preferred, reply } = requests.0.recv().await?;
+        match bind_loopback(dir, preferred).await {
             Ok((listener, opened)) => {
-                let _ = answer.send(Ok(opened.clone()));
+                let _ = reply.send(Ok(opened.clone()));
                 return Some((listener, opened));
             }
-            Err(error) => drop(answer.send(Err(error))),
+            Err(error) => drop(reply.send(Err(error))),
         }
     }
 }
 
-async fn begin(dir: &StateDir, wanted: SocketAddr) -> Result<(TcpListener, Opened), ApiError> {
-    let tokens = Tokens::of(dir).map_err(|e| ApiError::internal(e.to_string()))?;
-    let listener = match TcpListener::bind(wanted).await {
-        // Another program has the port: any other will do.
-        Err(_) => TcpListener::bind(SocketAddr::new(wanted.ip(), 0)).await,
+async fn bind_loopback(
+    dir: &StateDir,
+    preferred: SocketAddr,
+) -> Result<(TcpListener, LoopbackEndpoint), ApiError> {
+    let tokens = Tokens::load_or_create(dir).map_err(|e| ApiError::internal(e.to_string()))?;
+    let listener = match TcpListener::bind(preferred).await {
+        // The preferred port is taken, so use any free port.
+        Err(_) => TcpListener::bind(SocketAddr::new(preferred.ip(), 0)).await,
         bound => bound,
     };
-    let cannot = |e: io::Error| ApiError::internal(format!("cannot listen on {}: {e}", wanted.ip()));
-    let listener = listener.map_err(cannot)?;
-    let address = listener.local_addr().map_err(cannot)?;
-    Ok((listener, Opened { address, tokens: Arc::new(tokens) }))
+    let listen_error = |e: io::Error| ApiError::internal(format!("cannot listen on {}: {e}", preferred.ip()));
+    let listener = listener.map_err(listen_error)?;
+    let address = listener.local_addr().map_err(listen_error)?;
+    Ok((listener, LoopbackEndpoint { address, tokens: Arc::new(tokens) }))
 }

@@ -1,10 +1,11 @@
-//! All that a node knows, as it changes: what a page follows instead of asking again and again.
+//! A live stream of the node's state, which the dashboard follows instead of polling.
 //!
-//! `GET /v1/live` answers with an object a line. `{"kind", "id", "value"}` is a thing as it is now, and gone
-//! where it has no `value`. An event has no `id`: it adds to those before. `{"at"}` says that all this held then,
-//! in milliseconds since 1970; it comes after each look at the node, so that silence is a sign.
+//! `GET /v1/live` responds with one JSON object per line. `{"kind", "id", "value"}` gives the current state
+//! of an object; a missing `value` means that the object was removed. Events have no `id`, and are appended.
+//! `{"at"}` gives the time at which the preceding state was valid, in milliseconds since the Unix epoch. It
+//! follows every snapshot, so it also serves as a heartbeat.
 //!
-//! However many follow, the node is asked once, and never for more than a small share of its time.
+//! All readers share one polling task, which uses only a small fraction of the node's time.
 
 use super::access::Access;
 use super::shared::Api;
@@ -35,92 +36,96 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-/// Who follows at once: for the most part, tabs of browsers.
+/// Maximum number of concurrent readers, which are typically browser tabs.
 const READERS_MAX: usize = 32;
-/// Replicas that are told, those that do not run first.
+/// Maximum number of replicas reported. Replicas that are not running take priority.
 const INSTANCES_MAX: usize = 5_000;
-/// Events that a reader gets to begin with.
-const EVENTS_FIRST: usize = 500;
-/// Between two looks at the node, if nothing happens.
-const LOOK: Duration = Duration::from_millis(500);
-/// After a look, so many times as long as it took nobody looks.
-const REST: u32 = 5;
+/// Maximum number of past events sent to a new reader.
+const INITIAL_EVENTS_MAX: usize = 500;
+/// Interval between snapshots while no events occur.
+const SNAPSHOT_INTERVAL: Duration = Duration::from_millis(500);
+/// Minimum pause after a snapshot, as a multiple of the time that the snapshot took.
+const PAUSE_FACTOR: u32 = 5;
 
-/// What of a thing changes all the time, and is no news.
-const RESTLESS: [&str; 5] = ["lastHeardMs", "sinceMs", "uptimeMs", "memoryBytes", "counters"];
-/// Of a round trip only that is news which people would call another one.
-const ROUND_TRIP: &str = "rttUs";
+/// Fields that change constantly, and are ignored when detecting changes.
+const VOLATILE_FIELDS: [&str; 5] = ["lastHeardMs", "sinceMs", "uptimeMs", "memoryBytes", "counters"];
+/// The round-trip time field. It is quantized when detecting changes, so that only significant ones are sent.
+const RTT_FIELD: &str = "rttUs";
 
-/// What all readers share.
+/// State shared by all readers of the live stream.
 pub struct Live {
-    places: Arc<Semaphore>,
-    /// Gone while nobody reads.
-    pictures: Mutex<Weak<watch::Sender<Arc<Picture>>>>,
+    reader_permits: Arc<Semaphore>,
+    /// The channel that distributes snapshots. It is dropped while there are no readers.
+    snapshots: Mutex<Weak<watch::Sender<Arc<Snapshot>>>>,
 }
 
 impl Default for Live {
     fn default() -> Self {
-        Self { places: Arc::new(Semaphore::new(READERS_MAX)), pictures: Mutex::default() }
+        Self { reader_permits: Arc::new(Semaphore::new(READERS_MAX)), snapshots: Mutex::default() }
     }
 }
 
-/// What was seen by one look.
+/// The node's state at one point in time.
 #[derive(Debug, Default)]
-struct Picture {
+struct Snapshot {
     at_ms: u64,
-    /// By kind and id.
-    things: BTreeMap<(&'static str, String), Thing>,
+    /// The objects, keyed by kind and id.
+    entries: BTreeMap<(&'static str, String), SnapshotEntry>,
 }
 
-/// A thing as it is told, and what of it is news.
+/// One object in a snapshot: its JSON line, and a hash of its significant fields for detecting changes.
 #[derive(Debug)]
-struct Thing {
+struct SnapshotEntry {
     line: Bytes,
-    mark: Hash,
+    fingerprint: Hash,
 }
 
 impl Live {
-    /// The picture of a node, that somebody looks at from now on.
-    fn follow<B: Backend>(&self, backend: &B, stop: &CancellationToken) -> watch::Receiver<Arc<Picture>> {
-        let mut pictures = self.pictures.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(known) = pictures.upgrade() {
-            let mut picture = known.subscribe();
-            // What was seen before is new to this reader.
+    /// Subscribes to snapshots of the node, and starts the polling task if it is not running.
+    fn subscribe<B: Backend>(&self, backend: &B, stop: &CancellationToken) -> watch::Receiver<Arc<Snapshot>> {
+        let mut snapshots = self.snapshots.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(known) = snapshots.upgrade() {
+            let mut receiver = known.subscribe();
+            // A new reader has not seen the existing snapshot.
             if known.borrow().at_ms > 0 {
-                picture.mark_changed();
+                receiver.mark_changed();
             }
-            return picture;
+            return receiver;
         }
-        let (sender, picture) = watch::channel(Arc::default());
+        let (sender, receiver) = watch::channel(Arc::default());
         let sender = Arc::new(sender);
-        *pictures = Arc::downgrade(&sender);
-        tokio::spawn(look(backend.clone(), sender, stop.clone()));
-        picture
+        *snapshots = Arc::downgrade(&sender);
+        tokio::spawn(poll_snapshots(backend.clone(), sender, stop.clone()));
+        receiver
     }
 }
 
-/// Looks at the node again and again, while somebody reads.
-async fn look<B: Backend>(backend: B, pictures: Arc<watch::Sender<Arc<Picture>>>, stop: CancellationToken) {
+/// Takes snapshots of the node repeatedly, for as long as there are readers.
+async fn poll_snapshots<B: Backend>(
+    backend: B,
+    snapshots: Arc<watch::Sender<Arc<Snapshot>>>,
+    stop: CancellationToken,
+) {
     let (_, mut events) = backend.events();
     loop {
-        let begun = Instant::now();
-        pictures.send_replace(Arc::new(picture(&backend).await));
-        let rest = begun.elapsed() * REST;
-        // What happens may change anything: it is looked at at once.
+        let started = Instant::now();
+        snapshots.send_replace(Arc::new(take_snapshot(&backend).await));
+        let pause = started.elapsed() * PAUSE_FACTOR;
+        // An event may indicate any change, so it ends the wait early.
         let wait = async {
-            sleep(rest).await;
-            let _ = timeout(LOOK.saturating_sub(rest), events.recv()).await;
+            sleep(pause).await;
+            let _ = timeout(SNAPSHOT_INTERVAL.saturating_sub(pause), events.recv()).await;
             while matches!(events.try_recv(), Ok(_) | Err(TryRecvError::Lagged(_))) {}
         };
         tokio::select! {
             () = wait => {}
-            () = pictures.closed() => return,
+            () = snapshots.closed() => return,
             () = stop.cancelled() => return,
         }
     }
 }
 
-async fn picture<B: Backend>(backend: &B) -> Picture {
+async fn take_snapshot<B: Backend>(backend: &B) -> Snapshot {
     let at = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let (status, nodes, zones, workloads, mut instances, rollouts, links, beyond, paths, groups, stopped) = tokio::join!(
         backend.status(),
@@ -137,9 +142,9 @@ async fn picture<B: Backend>(backend: &B) -> Picture {
     );
     let mut things = BTreeMap::new();
     let mut add = |kind: &'static str, id: String, value: Value| {
-        let mark = Hash::of(news(value.clone()).to_string().as_bytes());
+        let mark = Hash::of(significant_fields(value.clone()).to_string().as_bytes());
         let line = line(&json!({ "kind": kind, "id": id, "value": value }));
-        things.insert((kind, id), Thing { line, mark });
+        things.insert((kind, id), SnapshotEntry { line, fingerprint: mark });
     };
     add("status", String::new(), json!(status));
     nodes.iter().for_each(|node| add("node", node.id.to_string(), json!(node)));
@@ -154,10 +159,10 @@ async fn picture<B: Backend>(backend: &B) -> Picture {
         add("link", format!("{} {}", link.between.0, link.between.1), json!(link));
     }
     for zone in beyond {
-        // How old it is, is told with it.
+        // Include the time of the zone's report, so that readers can show its age.
         add("beyond", zone.zone, json!({ "atMs": zone.at_ms }));
         zone.nodes.iter().for_each(|node| add("node", node.id.to_string(), json!(node)));
-        // Of these slots this node knows no more than that they are elsewhere.
+        // Replace the local `Elsewhere` placeholders with the zone's own report of these slots.
         let slots = zone.instances.iter().map(|instance| (instance.workload.clone(), instance.slot));
         let slots: BTreeSet<_> = slots.collect();
         instances.retain(|i| i.phase != Phase::Elsewhere || !slots.contains(&(i.workload.clone(), i.slot)));
@@ -173,17 +178,18 @@ async fn picture<B: Backend>(backend: &B) -> Picture {
         let holder = instance.node.map(|node| node.to_string()).unwrap_or_default();
         add("instance", format!("{}/{} {holder}", instance.workload, instance.slot), json!(instance));
     }
-    Picture { at_ms: u64::try_from(at.as_millis()).unwrap_or(u64::MAX), things }
+    Snapshot { at_ms: u64::try_from(at.as_millis()).unwrap_or(u64::MAX), entries: things }
 }
 
-/// What of a value is news.
-fn news(mut value: Value) -> Value {
+/// Removes the volatile fields from `value` and quantizes its round-trip time, so that only significant
+/// changes affect its hash.
+fn significant_fields(mut value: Value) -> Value {
     if let Some(fields) = value.as_object_mut() {
-        RESTLESS.iter().for_each(|name| drop(fields.remove(*name)));
-        if let Some(us) = fields.get(ROUND_TRIP).and_then(Value::as_u64) {
+        VOLATILE_FIELDS.iter().for_each(|name| drop(fields.remove(*name)));
+        if let Some(us) = fields.get(RTT_FIELD).and_then(Value::as_u64) {
             // Two steps for each doubling.
             let size = u128::from(us).pow(2).checked_ilog2().unwrap_or(0);
-            fields.insert(ROUND_TRIP.to_owned(), size.into());
+            fields.insert(RTT_FIELD.to_owned(), size.into());
         }
     }
     value
@@ -195,14 +201,14 @@ fn line(value: &impl Serialize) -> Bytes {
     bytes.into()
 }
 
-/// Somebody who follows.
+/// The state of one client of the live stream.
 struct Reader {
-    picture: watch::Receiver<Arc<Picture>>,
+    snapshots: watch::Receiver<Arc<Snapshot>>,
     events: broadcast::Receiver<Event>,
-    /// What it was told.
-    known: BTreeMap<(&'static str, String), Hash>,
+    /// The fingerprint of each object as last sent to this reader.
+    sent_fingerprints: BTreeMap<(&'static str, String), Hash>,
     stop: CancellationToken,
-    _place: OwnedSemaphorePermit,
+    _permit: OwnedSemaphorePermit,
 }
 
 /// `GET /v1/live`
@@ -211,22 +217,24 @@ pub async fn live<B: Backend>(
     Extension(live): Extension<Arc<Live>>,
     access: Option<Extension<Access>>,
 ) -> Result<Response, ApiError> {
-    let place = live.places.clone().try_acquire_owned().map_err(|_| {
-        ApiError::unavailable(format!("{READERS_MAX} readers follow this node already"))
-            .fix("close a page that shows it")
+    let permit = live.reader_permits.clone().try_acquire_owned().map_err(|_| {
+        ApiError::unavailable(format!("this node already has the maximum of {READERS_MAX} live readers"))
+            .fix("close one of its dashboard tabs")
     })?;
     let (last, events) = api.backend.events();
     let reader = Reader {
-        picture: live.follow(&api.backend, &api.stop),
+        snapshots: live.subscribe(&api.backend, &api.stop),
         events,
-        known: BTreeMap::new(),
+        sent_fingerprints: BTreeMap::new(),
         stop: api.stop.clone(),
-        _place: place,
+        _permit: permit,
     };
-    let may_change = access.is_none_or(|Extension(access)| access == Access::Change);
+    let may_change = access.is_none_or(|Extension(access)| access == Access::Full);
     let mut first =
         line(&json!({ "kind": "reader", "id": "", "value": { "mayChange": may_change } })).to_vec();
-    last.iter().skip(last.len().saturating_sub(EVENTS_FIRST)).for_each(|event| first.extend(told(event)));
+    last.iter()
+        .skip(last.len().saturating_sub(INITIAL_EVENTS_MAX))
+        .for_each(|event| first.extend(event_line(event)));
     let lines = stream::unfold((Some(Bytes::from(first)), reader), |(first, mut reader)| async move {
         let lines = match first {
             Some(first) => first,
@@ -237,17 +245,17 @@ pub async fn live<B: Backend>(
     Ok(([(CONTENT_TYPE, "application/x-ndjson")], Body::from_stream(lines)).into_response())
 }
 
-fn told(event: &Event) -> Bytes {
+fn event_line(event: &Event) -> Bytes {
     line(&json!({ "kind": "event", "value": event }))
 }
 
 impl Reader {
-    /// What is next to be told; none once the node stops.
+    /// Returns the next lines to send, or `None` once the node stops.
     async fn next(&mut self) -> Option<Bytes> {
         tokio::select! {
-            changed = self.picture.changed() => changed.ok().map(|()| self.changes()),
+            changed = self.snapshots.changed() => changed.ok().map(|()| self.changes()),
             event = self.events.recv() => match event {
-                Ok(event) => Some(told(&event)),
+                Ok(event) => Some(event_line(&event)),
                 Err(RecvError::Lagged(skipped)) => Some(line(&Skipped { skipped })),
                 Err(RecvError::Closed) => None,
             },
@@ -255,24 +263,24 @@ impl Reader {
         }
     }
 
-    /// What changed since this reader was told last.
+    /// Returns the lines for all changes since the last snapshot sent to this reader.
     fn changes(&mut self) -> Bytes {
-        let picture = self.picture.borrow_and_update().clone();
+        let snapshot = self.snapshots.borrow_and_update().clone();
         let mut lines = Vec::new();
-        self.known.retain(|key, _| {
-            let is_there = picture.things.contains_key(key);
+        self.sent_fingerprints.retain(|key, _| {
+            let is_there = snapshot.entries.contains_key(key);
             if !is_there {
                 lines.extend(line(&json!({ "kind": key.0, "id": key.1 })));
             }
             is_there
         });
-        for (key, thing) in &picture.things {
-            if self.known.get(key) != Some(&thing.mark) {
-                lines.extend_from_slice(&thing.line);
-                self.known.insert(key.clone(), thing.mark);
+        for (key, entry) in &snapshot.entries {
+            if self.sent_fingerprints.get(key) != Some(&entry.fingerprint) {
+                lines.extend_from_slice(&entry.line);
+                self.sent_fingerprints.insert(key.clone(), entry.fingerprint);
             }
         }
-        lines.extend(line(&json!({ "at": picture.at_ms })));
+        lines.extend(line(&json!({ "at": snapshot.at_ms })));
         lines.into()
     }
 }

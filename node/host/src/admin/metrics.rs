@@ -1,6 +1,7 @@
-//! `GET /metrics`: figures of this node and its view of the mesh, as Prometheus reads them: in the text format of
-//! OpenMetrics for whoever asks for that, and otherwise in the one before. Names of workloads and nodes are
-//! labels, of a bounded number of them.
+//! `GET /metrics`: Prometheus metrics for this node and its view of the mesh.
+//!
+//! The response is in the OpenMetrics text format if the client accepts it, and otherwise in the older
+//! Prometheus text format. Workload and node names appear as labels, with limited cardinality.
 
 mod stores;
 
@@ -26,76 +27,80 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// Workloads with figures of their own, by name.
+/// Maximum number of workloads that get their own labelled series.
 const WORKLOADS_MAX: usize = 1_000;
-/// Links with figures of their own, by name.
+/// Maximum number of links that get their own labelled series.
 const LINKS_MAX: usize = 300;
 
-/// What is counted from the start on.
+/// The definition of a counter that accumulates from the node's start.
 struct Counter {
-    /// Its name in `status`.
-    from: &'static str,
+    /// The counter's key in `Status::counters`.
+    status_key: &'static str,
     name: &'static str,
-    /// Of bytes: what carried them.
+    /// The value of the `transport` label, for byte counters.
     transport: Option<&'static str>,
     help: &'static str,
 }
 
-const fn counter(from: &'static str, name: &'static str, help: &'static str) -> Counter {
-    Counter { from, name, transport: None, help }
+const fn counter(status_key: &'static str, name: &'static str, help: &'static str) -> Counter {
+    Counter { status_key, name, transport: None, help }
 }
 
-const fn bytes(
-    from: &'static str,
+const fn byte_counter(
+    status_key: &'static str,
     name: &'static str,
     transport: &'static str,
     help: &'static str,
 ) -> Counter {
-    Counter { from, name, transport: Some(transport), help }
+    Counter { status_key, name, transport: Some(transport), help }
 }
 
-/// Those of one name follow one another.
+/// The exported counters. Entries with the same name must be adjacent.
 const COUNTERS: [Counter; 15] = [
-    counter("ingress.requests", "orbweave_http_requests", "Requests that came in over HTTP"),
+    counter("ingress.requests", "orbweave_http_requests", "Requests received over HTTP"),
     counter("ingress.served", "orbweave_served_for_others", "Requests and calls served for other nodes"),
     counter(
         "ingress.retries",
         "orbweave_retries",
-        "Requests and calls that another replica answered than the first",
+        "Requests and calls served by a different replica than the first one tried",
     ),
     counter(
         "ingress.hedges",
         "orbweave_second_attempts",
-        "Second attempts that began because the first was slow",
+        "Second attempts started because the first was slow",
     ),
-    counter("ingress.errors", "orbweave_unanswered", "Requests and calls that got no answer of a guest"),
-    bytes("net.quinnSentBytes", "orbweave_network_sent_bytes", "quic", "Bytes sent to other nodes"),
-    bytes("net.libp2pSentBytes", "orbweave_network_sent_bytes", "libp2p", "Bytes sent to other nodes"),
-    bytes(
+    counter("ingress.errors", "orbweave_unanswered", "Requests and calls that got no response from a guest"),
+    byte_counter("net.quinnSentBytes", "orbweave_network_sent_bytes", "quic", "Bytes sent to other nodes"),
+    byte_counter("net.libp2pSentBytes", "orbweave_network_sent_bytes", "libp2p", "Bytes sent to other nodes"),
+    byte_counter(
         "net.quinnReceivedBytes",
         "orbweave_network_received_bytes",
         "quic",
-        "Bytes received of other nodes",
+        "Bytes received from other nodes",
     ),
-    bytes(
+    byte_counter(
         "net.libp2pReceivedBytes",
         "orbweave_network_received_bytes",
         "libp2p",
-        "Bytes received of other nodes",
+        "Bytes received from other nodes",
     ),
-    counter("net.datagramsDropped", "orbweave_datagrams_dropped", "Datagrams that found no room"),
+    counter(
+        "net.datagramsDropped",
+        "orbweave_datagrams_dropped",
+        "Datagrams dropped for lack of buffer space",
+    ),
     counter("net.relayedBytes", "orbweave_relayed_bytes", "Bytes relayed between other members"),
     counter("net.relayDroppedPackets", "orbweave_relay_dropped_packets", "Packets that the relay dropped"),
     counter("net.pathChanges", "orbweave_path_changes", "Times that a link changed its path"),
     counter(
         "messages.givenUp",
         "orbweave_messages_given_up",
-        "Messages that ended before all that they were for had them",
+        "Messages that expired or were dropped before all subscribers received them",
     ),
     counter(
         "net.blobsDenied",
         "orbweave_components_denied",
-        "Components that others asked for and may not have",
+        "Component requests from other nodes that were denied",
     ),
 ];
 
@@ -109,37 +114,38 @@ pub async fn metrics<B: Backend>(State(api): Api<B>, headers: HeaderMap) -> Resu
         api.backend.paths(),
         api.backend.voter_groups()
     );
-    let text = written(Figures { status, nodes, workloads, queues, paths, groups })
+    let text = encode_open_metrics(MetricsSnapshot { status, nodes, workloads, queues, paths, groups })
         .map_err(|e| ApiError::internal(e.to_string()))?;
     let accepts = headers.get(ACCEPT).and_then(|value| value.to_str().ok()).unwrap_or_default();
     let (text, version) = match accepts.contains("application/openmetrics-text") {
         true => (text, "application/openmetrics-text; version=1.0.0; charset=utf-8"),
-        false => (in_the_older_format(&text), "text/plain; version=0.0.4; charset=utf-8"),
+        false => (to_prometheus_format(&text), "text/plain; version=0.0.4; charset=utf-8"),
     };
     Ok(([(CONTENT_TYPE, version)], text).into_response())
 }
 
-/// There a counter is described by the name that its samples have.
-fn in_the_older_format(text: &str) -> String {
+/// Converts OpenMetrics text to the older Prometheus format, in which a counter's metadata uses the `_total`
+/// name of its samples.
+fn to_prometheus_format(text: &str) -> String {
     let is_counter = |name: &str| COUNTERS.iter().any(|counter| counter.name == name);
     let line = |line: &str| match line.splitn(4, ' ').collect::<Vec<_>>()[..] {
-        ["#", what, name, rest] if is_counter(name) => format!("# {what} {name}_total {rest}\n"),
+        ["#", keyword, name, rest] if is_counter(name) => format!("# {keyword} {name}_total {rest}\n"),
         _ => format!("{line}\n"),
     };
     text.lines().filter(|line| *line != "# EOF").map(line).collect()
 }
 
-fn written(figures: Figures) -> Result<String, fmt::Error> {
+fn encode_open_metrics(snapshot: MetricsSnapshot) -> Result<String, fmt::Error> {
     let mut registry = Registry::default();
-    registry.register_collector(Box::new(figures));
+    registry.register_collector(Box::new(snapshot));
     let mut text = String::new();
     text::encode(&mut text, &registry)?;
     Ok(text)
 }
 
-/// What is known at a scrape.
+/// The node state collected for one scrape.
 #[derive(Debug)]
-struct Figures {
+struct MetricsSnapshot {
     status: Status,
     nodes: Vec<NodeView>,
     workloads: Vec<WorkloadView>,
@@ -150,9 +156,9 @@ struct Figures {
 
 type Labels = Vec<(&'static str, String)>;
 
-impl Collector for Figures {
+impl Collector for MetricsSnapshot {
     fn encode(&self, encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        let mut out = Out(encoder);
+        let mut out = MetricWriter(encoder);
         self.process(&mut out)?;
         self.node(&mut out)?;
         self.members(&mut out)?;
@@ -164,15 +170,23 @@ impl Collector for Figures {
     }
 }
 
-impl Figures {
-    fn process(&self, out: &mut Out<'_>) -> fmt::Result {
+impl MetricsSnapshot {
+    fn process(&self, out: &mut MetricWriter<'_>) -> fmt::Result {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs_f64();
         let started = now - self.status.uptime_ms as f64 / 1e3;
-        out.one("process_start_time_seconds", "When the node started, since 1970", started.round())?;
-        out.one("process_resident_memory_bytes", "Memory of the node", self.status.memory_bytes as f64)
+        out.unlabelled_gauge(
+            "process_start_time_seconds",
+            "Start time of the node, in seconds since the Unix epoch",
+            started.round(),
+        )?;
+        out.unlabelled_gauge(
+            "process_resident_memory_bytes",
+            "Resident memory of the node process",
+            self.status.memory_bytes as f64,
+        )
     }
 
-    fn node(&self, out: &mut Out<'_>) -> fmt::Result {
+    fn node(&self, out: &mut MetricWriter<'_>) -> fmt::Result {
         let Status { name, node, mesh_name, version, settings, .. } = &self.status;
         let zone = settings.as_ref().map(|settings| settings.zone.clone()).unwrap_or_default();
         let labels = vec![
@@ -182,38 +196,55 @@ impl Figures {
             ("zone", zone),
             ("version", version.clone()),
         ];
-        out.gauge("orbweave_node_info", "Which node this is", [(labels, 1.0)])?;
+        out.gauge("orbweave_node_info", "Identity and version of this node", [(labels, 1.0)])?;
         let records = self.status.counters.get("records").copied().unwrap_or_default();
-        out.one("orbweave_records", "Signed records that the node holds", records as f64)?;
-        let wrong = self.status.findings.iter().filter(|finding| finding.level > Level::Ok);
-        let found = wrong.map(|f| ((f.code.clone(), f.level.to_string()), 1.0)).collect::<BTreeMap<_, _>>();
+        out.unlabelled_gauge("orbweave_records", "Signed records that the node holds", records as f64)?;
+        let problems = self.status.findings.iter().filter(|finding| finding.level > Level::Ok);
+        let found =
+            problems.map(|f| ((f.code.clone(), f.level.to_string()), 1.0)).collect::<BTreeMap<_, _>>();
         let found = found.into_iter().map(|((code, level), n)| (vec![("code", code), ("level", level)], n));
-        out.gauge("orbweave_findings", "What orbweave doctor finds wrong with the node", found)?;
+        out.gauge("orbweave_findings", "Problems with the node that orbweave doctor reports", found)?;
         let Some(this) = self.nodes.iter().find(|node| node.this) else { return Ok(()) };
         let (all, free) = (this.capacity, this.free);
         let cores = |milli: u32| f64::from(milli) / 1e3;
-        out.one("orbweave_offered_cores", "Processor cores that the node offers", cores(all.cpu_milli))?;
+        out.unlabelled_gauge(
+            "orbweave_offered_cores",
+            "Processor cores that the node offers",
+            cores(all.cpu_milli),
+        )?;
         let cpu = cores(all.cpu_milli.saturating_sub(free.cpu_milli));
-        out.one("orbweave_taken_cores", "Processor cores that its replicas may use", cpu)?;
-        out.one("orbweave_offered_memory_bytes", "Memory that the node offers", all.memory_bytes as f64)?;
+        out.unlabelled_gauge(
+            "orbweave_taken_cores",
+            "Processor cores allocated to the node's replicas",
+            cpu,
+        )?;
+        out.unlabelled_gauge(
+            "orbweave_offered_memory_bytes",
+            "Memory that the node offers",
+            all.memory_bytes as f64,
+        )?;
         let memory = all.memory_bytes.saturating_sub(free.memory_bytes) as f64;
-        out.one("orbweave_taken_memory_bytes", "Memory that its replicas may use", memory)?;
-        out.one(
+        out.unlabelled_gauge(
+            "orbweave_taken_memory_bytes",
+            "Memory allocated to the node's replicas",
+            memory,
+        )?;
+        out.unlabelled_gauge(
             "orbweave_offered_replicas",
-            "Replicas for which the node has room",
+            "Maximum number of replicas that the node can hold",
             f64::from(all.instances),
         )?;
         let replicas = f64::from(all.instances.saturating_sub(free.instances));
-        out.one("orbweave_taken_replicas", "Replicas that the node holds", replicas)?;
+        out.unlabelled_gauge("orbweave_taken_replicas", "Replicas that the node holds", replicas)?;
         let takes_work = f64::from(u8::from(this.service == Service::Open));
-        out.one(
+        out.unlabelled_gauge(
             "orbweave_takes_work",
             "Whether the node takes new work: 0 if it is cordoned or drained",
             takes_work,
         )
     }
 
-    fn members(&self, out: &mut Out<'_>) -> fmt::Result {
+    fn members(&self, out: &mut MetricWriter<'_>) -> fmt::Result {
         let mut by_state: BTreeMap<String, f64> = ["alive", "suspect", "dark", "overdue", "down", "left"]
             .map(|state| (state.to_owned(), 0.0))
             .into();
@@ -222,15 +253,15 @@ impl Figures {
         }
         let members = by_state.into_iter().map(|(state, count)| (vec![("state", state)], count));
         out.gauge("orbweave_members", "Nodes of the zone by state, as this node sees them", members)?;
-        out.one("orbweave_links", "Nodes to which a link is up", f64::from(self.status.peers))?;
+        out.unlabelled_gauge("orbweave_links", "Nodes to which a link is up", f64::from(self.status.peers))?;
         let linked = self.nodes.iter().filter_map(|node| {
             let labels = vec![("peer", node.name.clone()), ("peer_node", node.id.to_string())];
             Some((labels, node.rtt_us? as f64 / 1e6))
         });
-        out.gauge("orbweave_round_trip_seconds", "Round trip to a linked node", linked.take(LINKS_MAX))
+        out.gauge("orbweave_round_trip_seconds", "Round-trip time to a linked node", linked.take(LINKS_MAX))
     }
 
-    fn paths(&self, out: &mut Out<'_>) -> fmt::Result {
+    fn paths(&self, out: &mut MetricWriter<'_>) -> fmt::Result {
         let peers = &self.paths.peers;
         let count = |kind: PathKind| {
             let peers = peers.iter().filter(|peer| peer.path.kind == kind);
@@ -255,25 +286,26 @@ impl Figures {
         out.gauge("orbweave_path_info", "The path to a peer, its relay, and the reason", samples)
     }
 
-    fn workloads(&self, out: &mut Out<'_>) -> fmt::Result {
+    fn workloads(&self, out: &mut MetricWriter<'_>) -> fmt::Result {
         let known: Vec<&WorkloadView> = self.workloads.iter().filter(|workload| !workload.deleted).collect();
-        out.one("orbweave_workloads", "Workloads of the mesh", known.len() as f64)?;
-        let told = || known.iter().take(WORKLOADS_MAX);
+        out.unlabelled_gauge("orbweave_workloads", "Workloads of the mesh", known.len() as f64)?;
+        let exported = || known.iter().take(WORKLOADS_MAX);
         let labels = |workload: &WorkloadView| {
             vec![("namespace", workload.namespace.to_string()), ("workload", workload.name.to_string())]
         };
-        let wanted = told().map(|workload| (labels(workload), f64::from(workload.replicas)));
-        out.gauge("orbweave_replicas_wanted", "Replicas that a workload shall have", wanted)?;
-        let running = told().map(|workload| (labels(workload), f64::from(workload.running)));
+        let wanted = exported().map(|workload| (labels(workload), f64::from(workload.replicas)));
+        out.gauge("orbweave_replicas_wanted", "Desired replicas of a workload", wanted)?;
+        let running = exported().map(|workload| (labels(workload), f64::from(workload.running)));
         out.gauge(
             "orbweave_replicas_running",
-            "Replicas of a workload that run, as this node sees it",
+            "Running replicas of a workload, as seen by this node",
             running,
         )
     }
 
-    fn messages(&self, out: &mut Out<'_>) -> fmt::Result {
-        // What nobody subscribes to has no workload, and answers to one wait beside what it subscribes to.
+    fn messages(&self, out: &mut MetricWriter<'_>) -> fmt::Result {
+        // Sum by workload: messages without a subscriber have no workload, and a workload's replies are
+        // queued separately from its subscriptions.
         let mut sums = BTreeMap::<String, (u64, u64, u64)>::new();
         for queue in &self.queues {
             let workload = queue.workload.as_ref().map(ToString::to_string).unwrap_or_default();
@@ -281,22 +313,30 @@ impl Figures {
             (*messages, *bytes) = (*messages + queue.messages, *bytes + queue.bytes);
             *oldest_ms = queue.oldest_ms.max(*oldest_ms);
         }
-        let told = || sums.iter().take(WORKLOADS_MAX);
+        let exported = || sums.iter().take(WORKLOADS_MAX);
         let labels = |workload: &String| vec![("workload", workload.clone())];
-        let count = told().map(|(workload, (messages, ..))| (labels(workload), *messages as f64));
-        out.gauge("orbweave_messages_waiting", "Messages that wait on this node for a workload", count)?;
-        let bytes = told().map(|(workload, (_, bytes, _))| (labels(workload), *bytes as f64));
-        out.gauge("orbweave_messages_waiting_bytes", "Their bytes", bytes)?;
-        let oldest = told().map(|(workload, (.., ms))| (labels(workload), *ms as f64 / 1e3));
-        out.gauge("orbweave_messages_oldest_seconds", "How long ago the oldest of them was published", oldest)
+        let count = exported().map(|(workload, (messages, ..))| (labels(workload), *messages as f64));
+        out.gauge("orbweave_messages_waiting", "Messages queued on this node for a workload", count)?;
+        let bytes = exported().map(|(workload, (_, bytes, _))| (labels(workload), *bytes as f64));
+        out.gauge(
+            "orbweave_messages_waiting_bytes",
+            "Bytes of the messages queued on this node for a workload",
+            bytes,
+        )?;
+        let oldest = exported().map(|(workload, (.., ms))| (labels(workload), *ms as f64 / 1e3));
+        out.gauge(
+            "orbweave_messages_oldest_seconds",
+            "Age of the oldest message queued on this node for a workload",
+            oldest,
+        )
     }
 
-    fn counters(&self, out: &mut Out<'_>) -> fmt::Result {
+    fn counters(&self, out: &mut MetricWriter<'_>) -> fmt::Result {
         for family in COUNTERS.chunk_by(|a, b| a.name == b.name) {
             let Some(Counter { name, help, .. }) = family.first() else { continue };
             let sample = |counter: &Counter| {
                 let labels = counter.transport.map(|transport| ("transport", transport.to_owned()));
-                let count = self.status.counters.get(counter.from).copied().unwrap_or_default();
+                let count = self.status.counters.get(counter.status_key).copied().unwrap_or_default();
                 (labels.into_iter().collect::<Labels>(), count)
             };
             out.counter(name, help, family.iter().map(sample))?;
@@ -305,11 +345,11 @@ impl Figures {
     }
 }
 
-/// Where figures are written to.
-struct Out<'a>(DescriptorEncoder<'a>);
+/// Writes metric families to the encoder.
+struct MetricWriter<'a>(DescriptorEncoder<'a>);
 
-impl Out<'_> {
-    fn one(&mut self, name: &str, help: &str, value: f64) -> fmt::Result {
+impl MetricWriter<'_> {
+    fn unlabelled_gauge(&mut self, name: &str, help: &str, value: f64) -> fmt::Result {
         let gauge = ConstGauge::new(value);
         gauge.encode(self.0.encode_descriptor(name, help, None, MetricType::Gauge)?)
     }

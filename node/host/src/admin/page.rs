@@ -1,8 +1,8 @@
-//! A page of another program than a node, under the rules of the dashboard: on loopback, for names of this
-//! machine alone, and with a token.
+//! Serves a web page for a program that is not a node, with the dashboard's protections: loopback only,
+//! loopback host names only, and a token.
 
 use super::access::{self, Access, Tokens};
-use super::codes::Codes;
+use super::codes::OneTimeCodes;
 use super::dashboard::{CodeRequest, TokenResponse};
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
@@ -17,45 +17,46 @@ use std::time::Instant;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
-/// A port on loopback that is open, and what opens the page there.
+/// A server for a token-protected web page on a loopback port.
 #[derive(Debug)]
 pub struct PageServer {
     listener: TcpListener,
     address: SocketAddr,
     tokens: Arc<Tokens>,
-    codes: Arc<Codes>,
+    codes: Arc<OneTimeCodes>,
 }
 
 impl PageServer {
-    /// Opens a free port, and draws a token that lasts as long as the server.
+    /// Binds a free loopback port, and generates a token that is valid for the server's lifetime.
     pub async fn bind() -> io::Result<Self> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
         let address = listener.local_addr()?;
-        Ok(Self { listener, address, tokens: Arc::new(Tokens::drawn()?), codes: Arc::default() })
+        Ok(Self { listener, address, tokens: Arc::new(Tokens::ephemeral()?), codes: Arc::default() })
     }
 
-    /// What opens the page. What stands behind the `#` is sent to nobody.
+    /// Returns the page's URL. The token is in the fragment, which browsers do not send to servers.
     pub fn url(&self) -> String {
-        format!("http://{}/#token={}", self.address, self.tokens.text(Access::Read))
+        format!("http://{}/#token={}", self.address, self.tokens.token_for(Access::Read))
     }
 
-    /// What opens it once, within a minute: it may be seen by others.
+    /// Returns a one-time URL that is valid for a minute, for use where other users may see it.
     pub fn url_once(&self) -> io::Result<String> {
-        Ok(format!("http://{}/#code={}", self.address, self.codes.draw(Access::Read, Instant::now())?))
+        Ok(format!("http://{}/#code={}", self.address, self.codes.issue(Access::Read, Instant::now())?))
     }
 
-    /// Serves until `stop`: `assets` to everybody on this machine, and the rest to whoever has the token.
+    /// Serves requests until `stop` is cancelled. The `assets` routes need no token; the `rest` routes
+    /// require it.
     pub async fn serve(self, assets: Router, rest: Router, stop: CancellationToken) -> io::Result<()> {
         let codes = Router::new()
             .route("/v1/dashboard/token", post(redeem))
             .with_state((self.codes, self.tokens.clone()));
         let routes = rest
-            .route_layer(middleware::from_fn(access::to_read))
+            .route_layer(middleware::from_fn(access::require_read_access))
             .merge(assets)
             .merge(codes)
-            .layer(middleware::from_fn_with_state(self.tokens, access::identify))
-            .layer(middleware::map_response(in_own_words));
-        // Streams are not waited for: whoever reads them sees them end.
+            .layer(middleware::from_fn_with_state(self.tokens, access::authenticate))
+            .layer(middleware::map_response(replace_unauthorised_message));
+        // Do not wait for open streams: their readers see them close.
         tokio::select! {
             served = axum::serve(self.listener, routes).into_future() => served,
             () = stop.cancelled() => Ok(()),
@@ -63,12 +64,13 @@ impl PageServer {
     }
 }
 
-/// Only a node has files with tokens.
-async fn in_own_words(response: Response) -> Response {
+/// Replaces the body of a 401 response, because the default message refers to token files that only a node
+/// has.
+async fn replace_unauthorised_message(response: Response) -> Response {
     if response.status() != StatusCode::UNAUTHORIZED {
         return response;
     }
-    let error = ApiError::new(StatusCode::UNAUTHORIZED, "this page opens only with the token in its address");
+    let error = ApiError::new(StatusCode::UNAUTHORIZED, "this page requires the token in its URL");
     let (mut parts, _) = response.into_parts();
     let (own, body) = error.fix("open the address that was printed").into_response().into_parts();
     parts.headers.extend(own.headers);
@@ -76,15 +78,12 @@ async fn in_own_words(response: Response) -> Response {
 }
 
 async fn redeem(
-    State((codes, tokens)): State<(Arc<Codes>, Arc<Tokens>)>,
+    State((codes, tokens)): State<(Arc<OneTimeCodes>, Arc<Tokens>)>,
     Json(request): Json<CodeRequest>,
 ) -> Result<Json<TokenResponse>, ApiError> {
-    let worth = codes.redeem(&request.code, Instant::now()).ok_or_else(|| {
-        ApiError::new(
-            StatusCode::UNAUTHORIZED,
-            "this address opens the page once, and was used or is too old",
-        )
-        .fix("open the address that was printed")
+    let access = codes.redeem(&request.code, Instant::now()).ok_or_else(|| {
+        ApiError::new(StatusCode::UNAUTHORIZED, "this one-time link has already been used or has expired")
+            .fix("open the address that was printed")
     })?;
-    Ok(Json(TokenResponse { token: tokens.text(worth).to_owned() }))
+    Ok(Json(TokenResponse { token: tokens.token_for(access).to_owned() }))
 }

@@ -8,7 +8,7 @@ use crate::journal::{self, EventLog, Journal};
 use crate::peers::network::NetworkHandle;
 use crate::peers::query::{PATIENCE, REQUEST_BYTES_MAX, Request};
 use crate::queries::jobs::{self, JobQueries};
-use crate::queries::logs::tell;
+use crate::queries::logs::stream_entries;
 use crate::queries::replicas::{self, ReplicaQueries};
 use crate::queries::zones::{self, ZoneQueries};
 use crate::queries::{ProviderQueries, migration, outages};
@@ -22,7 +22,7 @@ use std::sync::Arc;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
-/// Peers that read here at once. One member may take all places.
+/// Maximum number of queries that are served concurrently. A single member may use all permits.
 const READERS_MAX: usize = 32;
 
 static READERS: Semaphore = Semaphore::const_new(READERS_MAX);
@@ -40,72 +40,85 @@ pub struct QueryServer {
     pub drain: DrainQueries,
 }
 
-/// Answers a member that reads.
+/// Serves one query from a member.
 pub async fn serve(handle: Arc<QueryServer>, peer: NodeId, mut send: SendStream, mut recv: RecvStream) {
-    if let Err(e) = answer(&handle, peer, &mut send, &mut recv).await {
-        tracing::debug!("node {} read no further: {e}", peer.short());
+    if let Err(e) = handle_request(&handle, peer, &mut send, &mut recv).await {
+        tracing::debug!("the query from node {} was aborted: {e}", peer.short());
         send.reset(0);
     }
 }
 
-async fn answer(
+async fn handle_request(
     handle: &QueryServer,
     peer: NodeId,
     send: &mut SendStream,
     recv: &mut RecvStream,
 ) -> io::Result<()> {
-    let asked = frame::read_head("a question", recv, REQUEST_BYTES_MAX);
-    let Request { what, workload, follow, node } = timeout(PATIENCE, asked).await??;
-    // Never refused for lack of a place, since a refusal identifies an older version.
+    let request = frame::read_head("a query", recv, REQUEST_BYTES_MAX);
+    let Request { kind: what, workload, follow, node } = timeout(PATIENCE, request).await??;
+    // Wait for a permit instead of refusing, because the requester interprets a refusal as an older version.
     if what == 10 {
-        let _place = timeout(PATIENCE, READERS.acquire()).await?;
+        let _permit = timeout(PATIENCE, READERS.acquire()).await?;
         return reply(send, diagnosis::link_list(&handle.network).await, LINK_LIST_BYTES_MAX).await;
     }
     if let (11, Some(drained)) = (what, node) {
-        let _place = timeout(PATIENCE, READERS.acquire()).await?;
+        let _permit = timeout(PATIENCE, READERS.acquire()).await?;
         let report = drain::report(&handle.drain, drained)
             .await
             .ok_or_else(|| io::Error::other("this node is stopping"))?;
         return reply(send, report, drain::REPORT_BYTES_MAX).await;
     }
-    let Ok(_place) = READERS.try_acquire() else { return frame::close_body(send, false).await };
+    let Ok(_permit) = READERS.try_acquire() else { return frame::close_body(send, false).await };
     match what {
         1 => {
-            let (last, new) = handle.logs.listen(Some(&workload));
-            let notice = |beside: &LogEntry, text| Some(journal::notice(&beside.line, text));
-            tell(send, last, new, follow, |entry| entry.line.workload == workload, notice).await
+            let (history, live) = handle.logs.subscribe(Some(&workload));
+            let notice = |guest_entry: &LogEntry, text| Some(journal::host_notice(&guest_entry.line, text));
+            stream_entries(send, history, live, follow, |entry| entry.line.workload == workload, notice).await
         }
         2 => {
-            let (mut last, new) = handle.events.listen();
-            last.retain(|event| event.workload.as_ref() == Some(&workload));
-            tell(send, last, new, follow, |event| event.workload.as_ref() == Some(&workload), |_, _| None)
-                .await
+            let (mut history, live) = handle.events.listen();
+            history.retain(|event| event.workload.as_ref() == Some(&workload));
+            stream_entries(
+                send,
+                history,
+                live,
+                follow,
+                |event| event.workload.as_ref() == Some(&workload),
+                |_, _| None,
+            )
+            .await
         }
-        3 => jobs::answer(&handle.jobs, send, Some(&workload)).await,
-        4 => jobs::answer(&handle.jobs, send, None).await,
+        3 => jobs::send_reports(&handle.jobs, send, Some(&workload)).await,
+        4 => jobs::send_reports(&handle.jobs, send, None).await,
         5 => {
             reply(
                 send,
-                diagnostics::answer(&handle.network.net, &handle.clock, peer).await,
+                diagnostics::handle_probe(&handle.network.net, &handle.clock, peer).await,
                 REQUEST_BYTES_MAX,
             )
             .await
         }
-        6 => replicas::answer(&handle.replicas, send, &workload).await,
-        7 | 8 => reply(send, zones::answer(&handle.zones, what == 8).await, zones::ANSWER_BYTES_MAX).await,
-        9 => reply(send, migration::own(&handle.providers, &workload), migration::ANSWER_BYTES_MAX).await,
+        6 => replicas::send_report(&handle.replicas, send, &workload).await,
+        7 | 8 => {
+            reply(send, zones::build_response(&handle.zones, what == 8).await, zones::RESPONSE_BYTES_MAX)
+                .await
+        }
+        9 => {
+            reply(send, migration::local_report(&handle.providers, &workload), migration::RESPONSE_BYTES_MAX)
+                .await
+        }
         12 | 13 => {
-            let failing = outages::own(&handle.providers, (what == 12).then_some(&workload)).await;
+            let failing = outages::local_outages(&handle.providers, (what == 12).then_some(&workload)).await;
             reply(send, failing, outages::RESPONSE_BYTES_MAX).await
         }
         _ => frame::close_body(send, false).await,
     }
 }
 
-/// Answers with one head.
+/// Sends a response that consists of a single head.
 async fn reply(send: &mut SendStream, head: impl Encode<()>, bytes_max: usize) -> io::Result<()> {
     let head =
-        frame::head_bytes(&head, bytes_max).ok_or_else(|| io::Error::other("the answer is too long"))?;
+        frame::head_bytes(&head, bytes_max).ok_or_else(|| io::Error::other("the response is too long"))?;
     timeout(PATIENCE, send.write_all(&head)).await??;
     send.finish()
 }

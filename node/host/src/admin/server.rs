@@ -1,8 +1,8 @@
-//! The server: a Unix socket of mode 0600 and, where it was asked for, loopback TCP
-//! with a bearer token.
+//! The admin API server. It listens on a Unix socket with mode 0600, and optionally on loopback TCP with a
+//! bearer token.
 
 use super::access::{self, Access, Tokens};
-use super::dashboard::{self, Door};
+use super::dashboard::{self, LoopbackHandle};
 use super::live::{self, Live};
 use super::metrics;
 use super::shared::{Api, Shared};
@@ -38,14 +38,15 @@ use tokio_util::sync::CancellationToken;
 
 pub use super::bind_error::BindError;
 
-/// The largest JSON request.
+/// Maximum size of a JSON request body.
 const JSON_BYTES_MAX: usize = 1024 * 1024;
-/// Components taken in at once: each is held in memory until it is stored.
+/// Maximum number of concurrent component uploads. Each is held in memory until it is stored.
 const UPLOADS_MAX: usize = 2;
-/// The longest life of a ticket.
+/// Maximum lifetime of a join ticket.
 const TICKET_TTL_MAX: Duration = Duration::from_secs(366 * 24 * 3600);
 
-/// The listeners, open and not yet served. Whoever has the directory's lock binds.
+/// The admin API's listeners, bound but not yet serving. Only the holder of the state directory's lock may
+/// bind them.
 #[derive(Debug)]
 pub struct AdminServer {
     socket: UnixListener,
@@ -55,8 +56,8 @@ pub struct AdminServer {
 }
 
 impl AdminServer {
-    /// Opens the listeners. The caller holds the directory's lock, so that a socket
-    /// which is already there belongs to a process that has ended.
+    /// Binds the listeners. The caller must hold the state directory's lock, which guarantees that an
+    /// existing socket file is stale.
     pub async fn bind(dir: &StateDir, tcp: Option<SocketAddr>) -> Result<Self, BindError> {
         let socket_path = dir.socket_checked()?;
         let failed = |source| BindError::Socket { path: socket_path.clone(), source };
@@ -73,55 +74,56 @@ impl AdminServer {
             Some(address) => {
                 let failed = |source| BindError::Port { address, source };
                 let listener = TcpListener::bind(address).await.map_err(failed)?;
-                Some((listener, Tokens::of(dir)?))
+                Some((listener, Tokens::load_or_create(dir)?))
             }
         };
         Ok(Self { socket, socket_path, tcp, dir: dir.clone() })
     }
 
-    /// Where the API listens on TCP.
+    /// Returns the address of the TCP listener, if there is one.
     #[cfg(test)]
     pub fn tcp_address(&self) -> Option<SocketAddr> {
         self.tcp.as_ref()?.0.local_addr().ok()
     }
 
-    /// Serves until `stop`. Streams end then; other requests are finished.
+    /// Serves requests until `stop` is cancelled. Streams are then closed, and other requests run to
+    /// completion.
     pub async fn serve<B: Backend>(self, backend: B, stop: CancellationToken) -> io::Result<()> {
-        let (door, wishes) = Door::new();
+        let (loopback, listen_requests) = LoopbackHandle::new();
         let shared = Arc::new(Shared { backend, stop: stop.clone(), uploads: Semaphore::new(UPLOADS_MAX) });
-        let (live, door) = (Extension(Arc::new(Live::default())), Extension(Arc::new(door)));
-        let routes = |guarded| routes(shared.clone(), guarded).layer((live.clone(), door.clone()));
+        let (live, loopback) = (Extension(Arc::new(Live::default())), Extension(Arc::new(loopback)));
+        let routes = |guarded| routes(shared.clone(), guarded).layer((live.clone(), loopback.clone()));
         let unix =
             axum::serve(self.socket, routes(false)).with_graceful_shutdown(stop.clone().cancelled_owned());
-        let tcp = dashboard::serve(self.tcp, self.dir, routes(true), wishes, stop);
+        let tcp = dashboard::serve(self.tcp, self.dir, routes(true), listen_requests, stop);
         let served = tokio::try_join!(async { unix.await }, tcp).map(drop);
-        // A client that finds no socket knows that no node runs.
+        // Remove the socket, so that clients can detect that no node is running.
         let _ = std::fs::remove_file(&self.socket_path);
         served
     }
 }
 
-/// All routes. Where they are `guarded`, each wants the token that it needs.
-fn routes<B: Backend>(shared: Arc<Shared<B>>, guarded: bool) -> Router {
+/// Builds the router. If `require_token` is set, each route requires a token with the matching access level.
+fn routes<B: Backend>(shared: Arc<Shared<B>>, require_token: bool) -> Router {
     let own = shared.backend.routes();
-    let mut reading = reading().merge(own.reading.with_state(()));
-    let mut changing = changing().merge(own.changing.with_state(()));
-    if guarded {
-        reading = reading.route_layer(middleware::from_fn(access::to_read));
-        changing = changing.route_layer(middleware::from_fn(access::to_change));
+    let mut reading = read_only_routes().merge(own.read_only.with_state(()));
+    let mut changing = full_access_routes().merge(own.full_access.with_state(()));
+    if require_token {
+        reading = reading.route_layer(middleware::from_fn(access::require_read_access));
+        changing = changing.route_layer(middleware::from_fn(access::require_full_access));
     }
     reading
         .merge(changing)
         .merge(dashboard::assets())
         .route("/v1/dashboard/token", post(dashboard::redeem))
-        .fallback(unknown)
-        .method_not_allowed_fallback(unknown)
+        .fallback(unknown_route)
+        .method_not_allowed_fallback(unknown_route)
         .layer(DefaultBodyLimit::max(JSON_BYTES_MAX))
         .with_state(shared)
 }
 
-/// What the read-only token opens: nothing that changes anything, and no secrets.
-fn reading<B: Backend>() -> Router<Arc<Shared<B>>> {
+/// Returns the routes that accept the read-only token. They change nothing and expose no secrets.
+fn read_only_routes<B: Backend>() -> Router<Arc<Shared<B>>> {
     Router::new()
         .route("/v1/status", get(status::<B>))
         .route("/v1/doctor", get(doctor::<B>))
@@ -148,8 +150,8 @@ fn reading<B: Backend>() -> Router<Arc<Shared<B>>> {
         .route("/metrics", get(metrics::metrics::<B>))
 }
 
-/// What wants the token that opens everything.
-fn changing<B: Backend>() -> Router<Arc<Shared<B>>> {
+/// Returns the routes that require the full-access token.
+fn full_access_routes<B: Backend>() -> Router<Arc<Shared<B>>> {
     Router::new()
         .route("/v1/workloads/{name}/spec", get(spec::<B>))
         .route("/v1/plans/{name}", post(plan::<B>).layer(DefaultBodyLimit::max(limit::RECORD_BYTES_MAX)))
@@ -164,9 +166,11 @@ fn changing<B: Backend>() -> Router<Arc<Shared<B>>> {
         .route("/v1/shutdown", post(shutdown::<B>))
 }
 
-async fn unknown(request: Request) -> ApiError {
-    ApiError::not_found(format!("the admin API has no {} {}", request.method(), request.uri().path()))
-        .fix("the program that asks and the node may be of different versions: compare `orbweave --version` and `orbweave status`")
+async fn unknown_route(request: Request) -> ApiError {
+    ApiError::not_found(format!("the admin API has no {} {}", request.method(), request.uri().path())).fix(
+        "the client and the node may have different versions: compare `orbweave --version` and \
+             `orbweave status`",
+    )
 }
 
 async fn status<B: Backend>(State(api): Api<B>) -> Response {
@@ -197,18 +201,18 @@ async fn workloads<B: Backend>(State(api): Api<B>) -> Response {
     Json(api.backend.workloads().await).into_response()
 }
 
-/// Whether other nodes are asked too.
+/// The query parameter that selects whether other nodes are queried too.
 #[derive(Deserialize)]
-struct Reach {
+struct EverywhereQuery {
     #[serde(default)]
     everywhere: bool,
 }
 
 async fn instances<B: Backend>(
     State(api): Api<B>,
-    query: Result<Query<Reach>, QueryRejection>,
+    query: Result<Query<EverywhereQuery>, QueryRejection>,
 ) -> Result<Response, ApiError> {
-    let Query(Reach { everywhere }) = query.map_err(|e| ApiError::bad_request(e.body_text()))?;
+    let Query(EverywhereQuery { everywhere }) = query.map_err(|e| ApiError::bad_request(e.body_text()))?;
     Ok(Json(match everywhere {
         true => api.backend.instances_everywhere().await,
         false => api.backend.instances().await,
@@ -238,29 +242,29 @@ async fn describe<B: Backend>(
     State(api): Api<B>,
     access: Option<Extension<Access>>,
     name: Result<Path<WorkloadName>, PathRejection>,
-    query: Result<Query<Reach>, QueryRejection>,
+    query: Result<Query<EverywhereQuery>, QueryRejection>,
 ) -> Result<Response, ApiError> {
     let Path(name) = name.map_err(|e| ApiError::bad_request(e.body_text()))?;
-    let Query(Reach { everywhere }) = query.map_err(|e| ApiError::bad_request(e.body_text()))?;
+    let Query(EverywhereQuery { everywhere }) = query.map_err(|e| ApiError::bad_request(e.body_text()))?;
     let all = match everywhere {
         true => api.backend.describe_everywhere(&name).await,
         false => api.backend.describe(&name).await,
     };
-    let mut all = all.ok_or_else(|| no_workload(&name))?;
+    let mut all = all.ok_or_else(|| workload_not_found(&name))?;
     if matches!(access, Some(Extension(Access::Read))) {
-        // There may be passwords in it.
+        // The environment may contain passwords.
         all.env.clear();
     }
     Ok(Json(all).into_response())
 }
 
-fn no_workload(name: &WorkloadName) -> ApiError {
+fn workload_not_found(name: &WorkloadName) -> ApiError {
     ApiError::not_found(format!("no workload is called {name}")).fix("see `orbweave get`")
 }
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct OfSlot {
+struct SlotQuery {
     #[serde(default)]
     slot: u32,
 }
@@ -268,24 +272,24 @@ struct OfSlot {
 async fn why<B: Backend>(
     State(api): Api<B>,
     name: Result<Path<WorkloadName>, PathRejection>,
-    query: Result<Query<OfSlot>, QueryRejection>,
+    query: Result<Query<SlotQuery>, QueryRejection>,
 ) -> Result<Response, ApiError> {
     let Path(name) = name.map_err(|e| ApiError::bad_request(e.body_text()))?;
-    let Query(asked) = query.map_err(|e| ApiError::bad_request(e.body_text()))?;
-    let why = api.backend.why(&name, asked.slot).await.ok_or_else(|| no_workload(&name))?;
+    let Query(params) = query.map_err(|e| ApiError::bad_request(e.body_text()))?;
+    let why = api.backend.why(&name, params.slot).await.ok_or_else(|| workload_not_found(&name))?;
     Ok(Json(why).into_response())
 }
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Spread {
+struct AcrossZonesQuery {
     across_zones: Option<bool>,
 }
 
 async fn store_voters<B: Backend>(
     State(api): Api<B>,
     name: Result<Path<WorkloadName>, PathRejection>,
-    query: Result<Query<Spread>, QueryRejection>,
+    query: Result<Query<AcrossZonesQuery>, QueryRejection>,
 ) -> Result<Response, ApiError> {
     let Path(name) = name.map_err(|e| ApiError::bad_request(e.body_text()))?;
     let voters = match query.map_err(|e| ApiError::bad_request(e.body_text()))?.across_zones {
@@ -318,7 +322,7 @@ async fn spec<B: Backend>(
     name: Result<Path<WorkloadName>, PathRejection>,
 ) -> Result<Bytes, ApiError> {
     let Path(name) = name.map_err(|e| ApiError::bad_request(e.body_text()))?;
-    api.backend.spec(&name).await.map(Bytes::from).ok_or_else(|| no_workload(&name))
+    api.backend.spec(&name).await.map(Bytes::from).ok_or_else(|| workload_not_found(&name))
 }
 
 async fn plan<B: Backend>(
@@ -348,11 +352,11 @@ async fn job<B: Backend>(
     let Path(name) = name.map_err(|e| ApiError::bad_request(e.body_text()))?;
     match api.backend.jobs(Some(&name)).await.pop() {
         Some(job) => Ok(Json(job).into_response()),
-        None => Err(no_job(&name)),
+        None => Err(job_not_found(&name)),
     }
 }
 
-fn no_job(name: &WorkloadName) -> ApiError {
+fn job_not_found(name: &WorkloadName) -> ApiError {
     ApiError::not_found(format!("no job is called {name}")).fix("see `orbweave job ls`")
 }
 
@@ -361,16 +365,16 @@ async fn job_ticket<B: Backend>(
     name: Result<Path<WorkloadName>, PathRejection>,
 ) -> Result<Bytes, ApiError> {
     let Path(name) = name.map_err(|e| ApiError::bad_request(e.body_text()))?;
-    api.backend.job_ticket(&name).await.ok_or_else(|| no_job(&name))
+    api.backend.job_ticket(&name).await.ok_or_else(|| job_not_found(&name))
 }
 
 async fn output<B: Backend>(
     State(api): Api<B>,
     path: Result<Path<(WorkloadName, u32)>, PathRejection>,
 ) -> Result<Response, ApiError> {
-    let Path((name, lot)) = path.map_err(|e| ApiError::bad_request(e.body_text()))?;
-    let Pieces { bytes, pieces } = api.backend.output_in_pieces(&name, lot).await?;
-    // With its length, so that whoever reads sees whether all of it came.
+    let Path((name, batch)) = path.map_err(|e| ApiError::bad_request(e.body_text()))?;
+    let Pieces { bytes, pieces } = api.backend.output_in_pieces(&name, batch).await?;
+    // Send the length, so that the client can detect truncation.
     let headers =
         [(CONTENT_TYPE, "application/octet-stream".to_owned()), (CONTENT_LENGTH, bytes.to_string())];
     Ok((headers, Body::from_stream(pieces)).into_response())
@@ -386,18 +390,19 @@ async fn upload<B: Backend>(
     if declared > limit::COMPONENT_BYTES_MAX {
         return Err(too_large(declared));
     }
-    let _room = api.uploads.acquire().await.map_err(|_| ApiError::unavailable("the node is stopping"))?;
-    let bytes = component_bytes(body).await?;
+    let _permit = api.uploads.acquire().await.map_err(|_| ApiError::unavailable("the node is stopping"))?;
+    let bytes = read_component(body).await?;
     let size = bytes.len() as u64;
     let hash = api.backend.add_blob(bytes).await?;
     Ok(Json(BlobResponse { hash, size }))
 }
 
-/// The body, counted as it comes: a length that was declared proves nothing.
-async fn component_bytes(mut body: Body) -> Result<Bytes, ApiError> {
+/// Reads an uploaded component. The size limit is enforced while reading, because the declared length cannot
+/// be trusted.
+async fn read_component(mut body: Body) -> Result<Bytes, ApiError> {
     let mut bytes = BytesMut::new();
     while let Some(frame) = body.frame().await {
-        let frame = frame.map_err(|e| ApiError::bad_request(format!("the upload broke off: {e}")))?;
+        let frame = frame.map_err(|e| ApiError::bad_request(format!("the upload was interrupted: {e}")))?;
         let Ok(data) = frame.into_data() else { continue };
         let size = bytes.len() as u64 + data.len() as u64;
         if size > limit::COMPONENT_BYTES_MAX {
@@ -412,7 +417,7 @@ fn too_large(size: u64) -> ApiError {
     let max = limit::COMPONENT_BYTES_MAX;
     ApiError::new(
         StatusCode::PAYLOAD_TOO_LARGE,
-        format!("{size} bytes are more than the {max} that a component may have"),
+        format!("the component has {size} bytes, which exceeds the limit of {max}"),
     )
     .fix("strip debug information from the component")
 }
@@ -424,7 +429,9 @@ async fn ticket<B: Backend>(
     let Json(TicketRequest { uses, ttl_ms }) = request.map_err(|e| ApiError::bad_request(e.body_text()))?;
     let ttl = Duration::from_millis(ttl_ms);
     if uses == 0 || ttl.is_zero() || ttl > TICKET_TTL_MAX {
-        return Err(ApiError::bad_request("a ticket has at least one use, and a life of 1 ms to 366 days"));
+        return Err(ApiError::bad_request(
+            "a ticket must have at least one use and a lifetime of 1 ms to 366 days",
+        ));
     }
     let ticket = api.backend.create_ticket(uses, ttl).await?;
     Ok(Json(TicketResponse { ticket }))
@@ -443,7 +450,7 @@ async fn call<B: Backend>(
 }
 
 async fn shutdown<B: Backend>(State(api): Api<B>) -> StatusCode {
-    // Answered first: the node takes this server down with it.
+    // Respond first, because shutting down the node also stops this server.
     let backend = api.backend.clone();
     tokio::spawn(async move { backend.shutdown().await });
     StatusCode::ACCEPTED

@@ -5,12 +5,12 @@ use std::sync::Arc;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
-/// What all requests share.
+/// State shared by all request handlers.
 pub(super) struct Shared<B> {
     pub(super) backend: B,
     pub(super) stop: CancellationToken,
     pub(super) uploads: Semaphore,
 }
 
-/// How a route gets it.
+/// The extractor through which a handler accesses the shared state.
 pub(super) type Api<B> = State<Arc<Shared<B>>>;

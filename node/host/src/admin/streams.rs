@@ -1,4 +1,5 @@
-//! `GET /v1/logs` and `GET /v1/events`: what is remembered here and elsewhere, and what follows.
+//! `GET /v1/logs` and `GET /v1/events`: recent lines from this node and optionally from others, followed by
+//! new lines on request.
 
 use super::shared::Api;
 use axum::extract::rejection::QueryRejection;
@@ -13,10 +14,10 @@ use orbweave_model::WorkloadName;
 use serde::Deserialize;
 use tokio::sync::broadcast::Receiver;
 
-/// What is asked for.
+/// The query parameters of the log and event streams.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Follow {
+pub(super) struct StreamQuery {
     #[serde(default)]
     workload: Option<WorkloadName>,
     #[serde(default)]
@@ -25,50 +26,54 @@ pub(super) struct Follow {
     everywhere: bool,
     #[serde(default)]
     mark: bool,
-    /// Of what is remembered here, and elsewhere, so many lines at most.
+    /// Maximum number of past lines. It applies separately to this node and to the other nodes together.
     last: Option<usize>,
 }
 
-impl Follow {
-    /// What comes, if it is asked for.
-    fn following<T>(&self, receiver: Receiver<T>) -> Option<line::Following<T>> {
+impl StreamQuery {
+    /// Returns a subscription to new values, if following was requested.
+    fn subscription<T>(&self, receiver: Receiver<T>) -> Option<line::Following<T>> {
         self.follow.then_some(line::Following { receiver, is_marked: self.mark })
     }
 
-    /// The workload of which other nodes are asked, if they are.
-    fn everywhere(&self) -> Result<Option<&WorkloadName>, ApiError> {
+    /// Returns the workload to query other nodes about, or `None` if only this node is queried.
+    fn remote_workload(&self) -> Result<Option<&WorkloadName>, ApiError> {
         match (&self.workload, self.everywhere) {
-            (None, true) => Err(ApiError::bad_request("other nodes are asked about one workload: name it")),
+            (None, true) => Err(ApiError::bad_request("querying other nodes requires a workload name")),
             (workload, true) => Ok(workload.as_ref()),
             (_, false) => Ok(None),
         }
     }
 
-    /// What other nodes say, if they are asked.
-    async fn elsewhere<B: Backend>(&self, backend: &B, what: Source) -> Result<Option<Elsewhere>, ApiError> {
-        let Some(workload) = self.everywhere()? else { return Ok(None) };
-        let mut elsewhere = backend.elsewhere(what, workload, self.follow).await;
+    /// Fetches the lines of other nodes, if they were requested.
+    async fn fetch_remote<B: Backend>(
+        &self,
+        backend: &B,
+        source: Source,
+    ) -> Result<Option<Elsewhere>, ApiError> {
+        let Some(workload) = self.remote_workload()? else { return Ok(None) };
+        let mut elsewhere = backend.elsewhere(source, workload, self.follow).await;
         elsewhere.lines.sort_by_key(|(at, _)| *at);
         keep_newest(&mut elsewhere.lines, self.last);
         Ok(Some(elsewhere))
     }
 }
 
-fn keep_newest<T>(lines: &mut Vec<T>, most: Option<usize>) {
-    lines.drain(..lines.len().saturating_sub(most.unwrap_or(usize::MAX)));
+fn keep_newest<T>(lines: &mut Vec<T>, max_lines: Option<usize>) {
+    lines.drain(..lines.len().saturating_sub(max_lines.unwrap_or(usize::MAX)));
 }
 
 pub(super) async fn logs<B: Backend>(
     State(api): Api<B>,
-    query: Result<Query<Follow>, QueryRejection>,
+    query: Result<Query<StreamQuery>, QueryRejection>,
 ) -> Result<Response, ApiError> {
-    let Query(asked) = query.map_err(|e| ApiError::bad_request(e.body_text()))?;
-    let (mut last, receiver) = api.backend.log_entries(asked.workload.as_ref());
-    keep_newest(&mut last, asked.last);
-    let elsewhere = asked.elsewhere(&api.backend, Source::Logs).await?;
-    let (follow, stop) = (asked.following(receiver), api.stop.clone());
+    let Query(params) = query.map_err(|e| ApiError::bad_request(e.body_text()))?;
+    let (mut last, receiver) = api.backend.log_entries(params.workload.as_ref());
+    keep_newest(&mut last, params.last);
+    let elsewhere = params.fetch_remote(&api.backend, Source::Logs).await?;
+    let (follow, stop) = (params.subscription(receiver), api.stop.clone());
     let keep =
-        move |entry: &LogEntry| asked.workload.as_ref().is_none_or(|name| entry.line.workload == *name);
+        move |entry: &LogEntry| params.workload.as_ref().is_none_or(|name| entry.line.workload == *name);
     Ok(match elsewhere {
         None => line::stream(last, follow, keep, stop),
         Some(elsewhere) => {
@@ -80,16 +85,16 @@ pub(super) async fn logs<B: Backend>(
 
 pub(super) async fn events<B: Backend>(
     State(api): Api<B>,
-    query: Result<Query<Follow>, QueryRejection>,
+    query: Result<Query<StreamQuery>, QueryRejection>,
 ) -> Result<Response, ApiError> {
-    let Query(asked) = query.map_err(|e| ApiError::bad_request(e.body_text()))?;
+    let Query(params) = query.map_err(|e| ApiError::bad_request(e.body_text()))?;
     let (mut last, receiver) = api.backend.events();
-    let elsewhere = asked.elsewhere(&api.backend, Source::Events).await?;
-    let (follow, stop, most) = (asked.following(receiver), api.stop.clone(), asked.last);
+    let elsewhere = params.fetch_remote(&api.backend, Source::Events).await?;
+    let (follow, stop, max_lines) = (params.subscription(receiver), api.stop.clone(), params.last);
     let keep =
-        move |event: &Event| asked.workload.as_ref().is_none_or(|n| event.workload.as_ref() == Some(n));
+        move |event: &Event| params.workload.as_ref().is_none_or(|n| event.workload.as_ref() == Some(n));
     last.retain(&keep);
-    keep_newest(&mut last, most);
+    keep_newest(&mut last, max_lines);
     Ok(match elsewhere {
         None => line::stream(last, follow, keep, stop),
         Some(elsewhere) => {

@@ -1,4 +1,5 @@
-//! Records that people hand in: what could never run or be reached is refused before it is taken in.
+//! Validates and submits records from users. A workload that could never run or be reached is rejected before
+//! it is stored.
 
 use crate::inbox::ActorHandle;
 use crate::view;
@@ -9,29 +10,29 @@ use orbweave_input::component::interfaces;
 use orbweave_net::Net;
 use orbweave_trust::{Release, Strict};
 
-/// A workload's component must be here, be what its release says and be able to do
-/// what its route asks, and the route must be free, before the workload is taken in:
-/// otherwise nobody could ever run or reach it.
+/// Validates a workload before it is submitted. Its component must be on this node, match its release and
+/// support its route, and the route must be free. Otherwise the workload could never run or be reached.
 pub async fn check_submission(actor: &ActorHandle, net: &Net, record: &[u8]) -> Result<(), ApiError> {
     let bytes = record.to_vec();
-    let asked = actor.ask(move |node| {
+    let lookup = actor.ask(move |node| {
         let submission = node.submission(&bytes)?;
-        let rival = submission.as_ref().and_then(|s| view::rival(node, &s.name, s.route.clone()?));
+        let conflict =
+            submission.as_ref().and_then(|s| view::route_conflict(node, &s.name, s.route.clone()?));
         let is_deployed = submission.as_ref().is_some_and(|s| is_deployed(node, s));
-        Ok::<_, String>((submission, rival, is_deployed))
+        Ok::<_, String>((submission, conflict, is_deployed))
     });
-    let (submission, rival, is_deployed) = match asked.await.transpose().map_err(ApiError::refused)? {
-        Some((Some(submission), rival, is_deployed)) => (submission, rival, is_deployed),
+    let (submission, conflict, is_deployed) = match lookup.await.transpose().map_err(ApiError::refused)? {
+        Some((Some(submission), conflict, is_deployed)) => (submission, conflict, is_deployed),
         _ => return Ok(()),
     };
     let (name, release) = (submission.name, submission.release);
     let hash = release.statement().blake3;
     let found = net.blob(hash).await.map_err(|e| ApiError::internal(e.to_string()))?;
-    let check_route = || match &rival {
-        Some((rival, place)) => Err(ApiError::refused(format!(
-            "{place} is the route of {rival} already, so {name} cannot have it too"
+    let check_route = || match &conflict {
+        Some((conflict, route)) => Err(ApiError::refused(format!(
+            "cannot use the route {route} for {name}: it is already used by {conflict}"
         ))
-        .fix(format!("give {name} another host or path, or delete {rival} first"))),
+        .fix(format!("give {name} another host or path, or delete {conflict} first"))),
         None => Ok(()),
     };
     let Some(bytes) = found else {
@@ -40,12 +41,13 @@ pub async fn check_submission(actor: &ActorHandle, net: &Net, record: &[u8]) -> 
         }
         let name = &release.statement().name;
         return Err(ApiError::refused(format!(
-            "the component that the release of {name} names (BLAKE3 {hash}) is not here: what was handed in is another, or was tampered with"
+            "the component named by the release of {name} (BLAKE3 {hash}) is not on this node: the \
+             submitted component is a different one, or was tampered with"
         ))
-        .fix("hand in the component that was signed, or sign this one"));
+        .fix("submit the component that was signed, or sign this one"));
     };
     let checked = tokio::task::spawn_blocking(move || {
-        // What cannot be read as a component is for the compiler to judge.
+        // If the bytes cannot be parsed as a component, leave it to the compiler to reject them.
         let unroutable = interfaces::of(&bytes).ok().and_then(|i| i.unroutable());
         release.check_component(&bytes[..]).map(|_| unroutable)
     });
@@ -57,7 +59,8 @@ pub async fn check_submission(actor: &ActorHandle, net: &Net, record: &[u8]) -> 
     check_route()
 }
 
-/// Whether the workload has this component already. It was checked then, and need not be on this node.
+/// Returns whether the workload is already deployed with this component. If so, the component was validated
+/// at that time and need not be on this node.
 fn is_deployed(node: &Node, submission: &Submission) -> bool {
     let Some(known) = node.workload(&submission.name).map(|known| known.spec) else { return false };
     let known = known.before_stop().unwrap_or(known);

@@ -1,4 +1,4 @@
-//! The server and the client against one another, over a real socket, without a node.
+//! Tests the server and the client together over a real socket, with a fake backend.
 
 mod dashboard;
 mod openapi;
@@ -27,14 +27,14 @@ use tokio_util::sync::CancellationToken;
 const NODE: NodeId = NodeId([1; 32]);
 
 #[derive(Clone)]
-struct Fake {
+struct FakeBackend {
     nodes: Arc<Mutex<Vec<NodeView>>>,
     events: broadcast::Sender<Event>,
     logs: broadcast::Sender<LogLine>,
     stop: CancellationToken,
 }
 
-impl Fake {
+impl FakeBackend {
     fn new(stop: CancellationToken) -> Self {
         Self { nodes: Arc::default(), events: broadcast::channel(4).0, logs: broadcast::channel(4).0, stop }
     }
@@ -52,7 +52,7 @@ fn zone(name: &str, own: bool, state: ZoneState) -> ZoneView {
     ZoneView { name, own, state, leaders: Vec::new(), gateways, members: 5, replicas: 3, running: 2 }
 }
 
-impl Backend for Fake {
+impl Backend for FakeBackend {
     async fn status(&self) -> Status {
         let address: SocketAddr = "127.0.0.1:8080".parse().unwrap();
         Status {
@@ -138,7 +138,7 @@ impl Backend for Fake {
         (vec![event(1, "a"), event(2, "b")], self.events.subscribe())
     }
 
-    async fn elsewhere(&self, what: Source, workload: &WorkloadName, follow: bool) -> Elsewhere {
+    async fn elsewhere(&self, source: Source, workload: &WorkloadName, follow: bool) -> Elsewhere {
         let line = |at: u64, text: &str| {
             let event = Event { text: text.to_owned(), ..event(at, workload.as_str()) };
             Bytes::from(serde_json::to_string(&event).unwrap() + "\n")
@@ -147,7 +147,7 @@ impl Backend for Fake {
         if follow {
             sender.send(line(9, "later")).await.unwrap();
         }
-        let text = format!("{what:?} elsewhere");
+        let text = format!("{source:?} elsewhere");
         Elsewhere { lines: vec![(3, line(3, &text)), (0, line(0, &text))], follows }
     }
 
@@ -168,27 +168,27 @@ impl Backend for Fake {
     }
 }
 
-struct Served {
+struct TestServer {
     _temp: tempfile::TempDir,
     dir: StateDir,
-    fake: Fake,
+    fake: FakeBackend,
     tcp: SocketAddr,
     task: tokio::task::JoinHandle<std::io::Result<()>>,
 }
 
-async fn served() -> Served {
+async fn start_server() -> TestServer {
     let temp = tempfile::tempdir().unwrap();
     let dir = StateDir::locate(Some(temp.path().join("s"))).unwrap();
     dir.create().unwrap();
     let server = AdminServer::bind(&dir, Some("127.0.0.1:0".parse().unwrap())).await.unwrap();
     let tcp = server.tcp_address().unwrap();
     let stop = CancellationToken::new();
-    let fake = Fake::new(stop.clone());
+    let fake = FakeBackend::new(stop.clone());
     let task = tokio::spawn(server.serve(fake.clone(), stop));
-    Served { _temp: temp, dir, fake, tcp, task }
+    TestServer { _temp: temp, dir, fake, tcp, task }
 }
 
-fn refusal(error: ClientError) -> ApiError {
+fn expect_api_error(error: ClientError) -> ApiError {
     match error {
         ClientError::Refused(error) => error,
         other => panic!("{other}"),
@@ -196,8 +196,8 @@ fn refusal(error: ClientError) -> ApiError {
 }
 
 #[tokio::test]
-async fn what_the_node_says_reaches_the_client() {
-    let served = served().await;
+async fn backend_responses_reach_the_client() {
+    let served = start_server().await;
     let client = Client::new(&served.dir);
     assert_eq!(client.get::<Status>("/v1/status").await.unwrap(), served.fake.status().await);
     assert_eq!(client.get::<Vec<ZoneView>>("/v1/zones").await.unwrap(), served.fake.zones().await);
@@ -207,11 +207,11 @@ async fn what_the_node_says_reaches_the_client() {
         args: "1".into(),
         deadline_ms: 9,
     };
-    let answer: CallResponse = client.post("/v1/calls", &request).await.unwrap();
-    assert_eq!(answer.result, "f(1)");
-    for beyond in [0, 3_600_001, u64::MAX] {
-        let request = CallRequest { deadline_ms: beyond, ..request.clone() };
-        let error = refusal(client.post::<CallResponse>("/v1/calls", &request).await.unwrap_err());
+    let response: CallResponse = client.post("/v1/calls", &request).await.unwrap();
+    assert_eq!(response.result, "f(1)");
+    for out_of_range in [0, 3_600_001, u64::MAX] {
+        let request = CallRequest { deadline_ms: out_of_range, ..request.clone() };
+        let error = expect_api_error(client.post::<CallResponse>("/v1/calls", &request).await.unwrap_err());
         assert_eq!(error.status, StatusCode::BAD_REQUEST);
         assert!(error.error.contains("1ms to 1h are allowed"), "{}", error.error);
     }
@@ -225,32 +225,33 @@ async fn what_the_node_says_reaches_the_client() {
 }
 
 #[tokio::test]
-async fn a_refusal_carries_its_reason_and_its_remedy() {
-    let served = served().await;
+async fn an_error_carries_its_reason_and_its_fix() {
+    let served = start_server().await;
     let client = Client::new(&served.dir);
-    let error = refusal(client.post_bytes("/v1/records", Bytes::from_static(&[0])).await.unwrap_err());
+    let error =
+        expect_api_error(client.post_bytes("/v1/records", Bytes::from_static(&[0])).await.unwrap_err());
     assert_eq!(error, ApiError::refused("the signature is wrong").fix("sign it again"));
     assert!(client.post_bytes("/v1/records", Bytes::from_static(&[1])).await.unwrap().is_empty());
-    let error = refusal(client.get::<Describe>("/v1/workloads/nobody").await.unwrap_err());
+    let error = expect_api_error(client.get::<Describe>("/v1/workloads/nobody").await.unwrap_err());
     assert_eq!((error.status, error.error.as_str()), (StatusCode::NOT_FOUND, "no workload is called nobody"));
-    let error = refusal(client.get::<Describe>("/v1/workloads/No%20Name").await.unwrap_err());
+    let error = expect_api_error(client.get::<Describe>("/v1/workloads/No%20Name").await.unwrap_err());
     assert_eq!(error.status, StatusCode::BAD_REQUEST);
-    let error = refusal(client.get::<Status>("/v2/status").await.unwrap_err());
+    let error = expect_api_error(client.get::<Status>("/v2/status").await.unwrap_err());
     assert_eq!(error.error, "the admin API has no GET /v2/status");
-    let error = refusal(
+    let error = expect_api_error(
         client.post::<TicketResponse>("/v1/tickets", &serde_json::json!({"uses": 1})).await.unwrap_err(),
     );
     assert!(error.error.contains("missing field `ttlMs`"), "{}", error.error);
 }
 
 #[tokio::test]
-async fn bodies_beyond_their_bound_are_refused() {
-    let served = served().await;
+async fn oversized_bodies_are_rejected() {
+    let served = start_server().await;
     let client = Client::new(&served.dir);
     let large = Bytes::from(vec![1; limit::RECORD_BYTES_MAX + 1]);
-    let error = refusal(client.post_bytes("/v1/records", large).await.unwrap_err());
+    let error = expect_api_error(client.post_bytes("/v1/records", large).await.unwrap_err());
     assert_eq!(error.status, StatusCode::PAYLOAD_TOO_LARGE);
-    // Judged by what it declares, before a byte of it is read.
+    // The request is rejected by its declared length, before the body is read.
     let stream = tokio::net::UnixStream::connect(served.dir.socket()).await.unwrap();
     let (mut read, mut write) = stream.into_split();
     let head = format!(
@@ -258,20 +259,20 @@ async fn bodies_beyond_their_bound_are_refused() {
         limit::COMPONENT_BYTES_MAX + 1
     );
     tokio::io::AsyncWriteExt::write_all(&mut write, head.as_bytes()).await.unwrap();
-    let mut answer = [0; 12];
-    tokio::io::AsyncReadExt::read_exact(&mut read, &mut answer).await.unwrap();
-    assert_eq!(&answer, b"HTTP/1.1 413");
+    let mut response = [0; 12];
+    tokio::io::AsyncReadExt::read_exact(&mut read, &mut response).await.unwrap();
+    assert_eq!(&response, b"HTTP/1.1 413");
 }
 
 #[tokio::test]
 async fn only_the_owner_opens_the_socket_and_only_the_token_opens_tcp() {
-    let served = served().await;
+    let served = start_server().await;
     let mode = |path: std::path::PathBuf| std::fs::metadata(path).unwrap().permissions().mode() & 0o777;
     assert_eq!(mode(served.dir.socket()), 0o600);
     assert_eq!(mode(served.dir.token()), 0o600);
     for wrong in ["", "wrong"] {
         let client = Client::over_tcp(served.tcp, wrong.to_owned());
-        let error = refusal(client.get::<Status>("/v1/status").await.unwrap_err());
+        let error = expect_api_error(client.get::<Status>("/v1/status").await.unwrap_err());
         assert_eq!(error.status, StatusCode::UNAUTHORIZED);
     }
     let token = std::fs::read_to_string(served.dir.token()).unwrap().trim().to_owned();
@@ -280,11 +281,14 @@ async fn only_the_owner_opens_the_socket_and_only_the_token_opens_tcp() {
 }
 
 #[tokio::test]
-async fn the_api_does_not_listen_beyond_loopback() {
+async fn the_api_listens_only_on_loopback() {
     let temp = tempfile::tempdir().unwrap();
     let dir = StateDir::locate(Some(temp.path().to_owned())).unwrap();
     let error = AdminServer::bind(&dir, Some("0.0.0.0:0".parse().unwrap())).await.unwrap_err();
-    assert_eq!(error.to_string(), "the admin API listens on loopback only, and 0.0.0.0:0 is not");
+    assert_eq!(
+        error.to_string(),
+        "the admin API can listen only on loopback, and 0.0.0.0:0 is not a loopback address"
+    );
 }
 
 async fn next(lines: &mut crate::api::client::Lines) -> Option<Item<Event>> {
@@ -292,8 +296,8 @@ async fn next(lines: &mut crate::api::client::Lines) -> Option<Item<Event>> {
 }
 
 #[tokio::test]
-async fn a_stream_begins_with_what_was_and_follows_what_comes() {
-    let served = served().await;
+async fn a_stream_sends_past_values_and_then_new_ones() {
+    let served = start_server().await;
     let client = Client::new(&served.dir);
     let mut ended = client.lines("/v1/events").await.unwrap();
     assert!(matches!(next(&mut ended).await, Some(Item::Value(e)) if e.at_ms == 1));
@@ -320,38 +324,38 @@ async fn a_stream_begins_with_what_was_and_follows_what_comes() {
 }
 
 #[tokio::test]
-async fn what_other_nodes_say_is_put_in_its_place_in_time() {
-    let served = served().await;
+async fn lines_from_other_nodes_are_merged_by_time() {
+    let served = start_server().await;
     let client = Client::new(&served.dir);
     let mut lines = client.lines("/v1/events?workload=a&everywhere=true").await.unwrap();
     let mut at = Vec::new();
     while let Some(Item::Value(event)) = next(&mut lines).await {
         at.push((event.at_ms, event.text));
     }
-    let said = |at: u64, text: &str| (at, text.to_owned());
-    assert_eq!(at, [said(0, "Events elsewhere"), said(1, "runs"), said(3, "Events elsewhere")]);
+    let entry = |at: u64, text: &str| (at, text.to_owned());
+    assert_eq!(at, [entry(0, "Events elsewhere"), entry(1, "runs"), entry(3, "Events elsewhere")]);
     let mut lines = client.lines("/v1/events?workload=a&everywhere=true&follow=true").await.unwrap();
     for expected in [0, 1, 3, 9] {
         assert!(matches!(next(&mut lines).await, Some(Item::Value(e)) if e.at_ms == expected));
     }
     served.fake.events.send(event(10, "a")).unwrap();
     assert!(matches!(next(&mut lines).await, Some(Item::Value(e)) if e.at_ms == 10));
-    // Two here and two elsewhere, of which the newest one each.
+    // `last=1` keeps the newest local event and the newest remote event.
     let mut lines = client.lines("/v1/events?workload=a&everywhere=true&last=1").await.unwrap();
     for expected in [1, 3] {
         assert!(matches!(next(&mut lines).await, Some(Item::Value(e)) if e.at_ms == expected));
     }
     assert!(next(&mut lines).await.is_none());
-    let error = refusal(client.lines("/v1/logs?everywhere=true").await.unwrap_err());
+    let error = expect_api_error(client.lines("/v1/logs?everywhere=true").await.unwrap_err());
     assert!(error.error.contains("workload"), "{}", error.error);
 }
 
 #[tokio::test]
-async fn a_reader_that_falls_behind_is_told_how_much_it_missed() {
-    let served = served().await;
+async fn a_slow_reader_receives_the_number_of_skipped_values() {
+    let served = start_server().await;
     let mut lines = Client::new(&served.dir).lines("/v1/events?follow=true&workload=b").await.unwrap();
     assert!(matches!(next(&mut lines).await, Some(Item::Value(_))));
-    // Sent at once, without a pause in which the server could read: four of ten are kept.
+    // Send without yielding, so that the server cannot read in between. The channel keeps four of the ten.
     for at in 10..20 {
         served.fake.events.send(event(at, "b")).unwrap();
     }
@@ -360,8 +364,8 @@ async fn a_reader_that_falls_behind_is_told_how_much_it_missed() {
 }
 
 #[tokio::test]
-async fn shutting_down_ends_streams_and_takes_the_socket_away() {
-    let served = served().await;
+async fn shutdown_closes_streams_and_removes_the_socket() {
+    let served = start_server().await;
     let client = Client::new(&served.dir);
     let mut lines = client.lines("/v1/events?follow=true").await.unwrap();
     client.post_bytes("/v1/shutdown", Bytes::new()).await.unwrap();
@@ -373,14 +377,14 @@ async fn shutting_down_ends_streams_and_takes_the_socket_away() {
 }
 
 #[test]
-fn a_zone_says_what_it_is_in_the_words_of_the_api() {
+fn a_zone_serializes_to_the_expected_json() {
     let zone = zone("north", true, ZoneState::Split);
     let text = r#"{"name":"north","own":true,"state":"Split","leaders":[],"gateways":[{"id":"NODE","name":"a"}],"members":5,"replicas":3,"running":2}"#;
     assert_eq!(serde_json::to_string(&zone).unwrap(), text.replace("NODE", &NODE.to_string()));
 }
 
 #[test]
-fn a_node_of_a_version_before_zones_is_in_the_default_one() {
+fn settings_without_a_zone_use_the_default_zone() {
     let text = r#"{"labels":{},"capacity":CAPACITY,"peers":[],"mdns":true,"gossip":true}"#;
     let capacity = serde_json::to_string(&Resources::default()).unwrap();
     let settings: NodeSettings = serde_json::from_str(&text.replace("CAPACITY", &capacity)).unwrap();
@@ -388,7 +392,7 @@ fn a_node_of_a_version_before_zones_is_in_the_default_one() {
 }
 
 #[test]
-fn a_kind_of_event_of_a_later_version_is_read_as_unknown() {
+fn an_event_kind_from_a_newer_version_parses_as_unknown() {
     let text = r#"{"atMs":1,"node":"NODE","kind":"moon-landing","text":"t","later":7}"#;
     let event: Event = serde_json::from_str(&text.replace("NODE", &NODE.to_string())).unwrap();
     assert_eq!(event.kind, EventKind::Unknown);

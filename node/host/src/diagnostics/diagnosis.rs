@@ -1,6 +1,6 @@
 //! Gathers the facts for the findings of [`crate::doctor::paths`] and [`crate::doctor::pairs`].
 
-use crate::doctor::pairs::{self, LinkList, Survey};
+use crate::doctor::pairs::{self, LinkList, LinkSurvey};
 use crate::doctor::paths;
 use crate::peers::network::{self, LOOKUP_GRACE, Mapping, NetworkHandle};
 use crate::peers::query;
@@ -19,21 +19,22 @@ use std::io::{self, ErrorKind};
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
-/// The largest [`LinkList`]: an id takes 34 bytes.
+/// Maximum encoded size of a [`LinkList`]. Each ID takes 34 bytes.
 pub const LINK_LIST_BYTES_MAX: usize = 34 * MEMBERS_MAX + 1_024;
-/// Peers that one survey queries.
+/// Maximum number of peers that one survey queries.
 const QUERIED_MAX: usize = 32;
 const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
-/// A pair is reported only if it still has no path after this long: a node that just joined is being dialled.
+/// Delay after which a pair must still have no path to be reported, because a node that has just joined may
+/// still be connecting.
 const CONFIRM_AFTER: Duration = Duration::from_secs(3);
-/// A peer that was seen this recently is alive, whatever other members suspect.
+/// Time for which a peer counts as alive after it was last seen, even if other members suspect it.
 const SEEN_WITHIN: Duration = Duration::from_secs(2);
 
-/// The findings that need no query.
+/// Returns the network findings that need no queries to peers.
 pub fn findings(handle: &NetworkHandle, view: &Paths) -> Vec<Finding> {
-    let (network, own) = (&handle.state, handle.state.own());
+    let (network, own) = (&handle.state, handle.state.own_state());
     let port = handle.net.local_address().map_or(0, |address| address.port());
-    let mut found = paths::indirect(&view.peers);
+    let mut found = paths::indirect_paths(&view.peers);
     found.extend(paths::nat(&view.network));
     let dropped = handle.net.paths().relay_dropped_packets;
     let limit = network.relay_bytes_per_s.filter(|_| network.is_dropping(dropped));
@@ -45,10 +46,10 @@ pub fn findings(handle: &NetworkHandle, view: &Paths) -> Vec<Finding> {
         }
     }
     let advertised: Vec<_> = own.advertised.iter().flat_map(|name| name.addresses.iter().copied()).collect();
-    found.extend(paths::advertised_elsewhere(&advertised, &view.network.observed));
+    found.extend(paths::advertised_ip_mismatch(&advertised, &view.network.observed));
     for (peer, name, error) in network.unresolved_peers() {
         if error.is_some() || is_overdue {
-            found.push(if view.to(peer).is_none_or(|path| path.kind == PathKind::None) {
+            found.push(if view.path_to(peer).is_none_or(|path| path.kind == PathKind::None) {
                 paths::unresolved("peer", &name.to_string(), error.as_deref())
             } else {
                 paths::unresolved_but_linked(&name.to_string())
@@ -63,7 +64,7 @@ pub fn findings(handle: &NetworkHandle, view: &Paths) -> Vec<Finding> {
     found
 }
 
-/// This node's response to a query for its links.
+/// Builds this node's response to a query for its links.
 pub async fn link_list(handle: &NetworkHandle) -> LinkList {
     let report = handle.net.paths().peers.into_iter();
     let with_path: BTreeSet<NodeId> =
@@ -82,7 +83,7 @@ pub async fn link_list(handle: &NetworkHandle) -> LinkList {
 
 /// Queries peers for their links, and reports the pairs that have no path.
 pub async fn unreachable_pairs(handle: &NetworkHandle) -> Vec<Finding> {
-    let (me, names) = (handle.actor.id(), handle.actor.ask(linkable).await.unwrap_or_default());
+    let (me, names) = (handle.actor.id(), handle.actor.ask(linkable_members).await.unwrap_or_default());
     if !names.contains_key(&me) || names.len() < 3 {
         return Vec::new();
     }
@@ -96,15 +97,15 @@ pub async fn unreachable_pairs(handle: &NetworkHandle) -> Vec<Finding> {
     let (second, view) = tokio::join!(survey(handle, &names), network::paths(handle));
     let mut confirmed = second.unreachable_pairs();
     // `findings` reports this node's own pairs where a relay refused.
-    let is_refused = |peer: NodeId| view.to(peer).is_some_and(|path| path.refused_by.is_some());
+    let is_refused = |peer: NodeId| view.path_to(peer).is_some_and(|path| path.refused_by.is_some());
     confirmed.retain(|&(a, b), _| {
         suspected.contains_key(&(a, b)) && !(a == me && is_refused(b)) && !(b == me && is_refused(a))
     });
     pairs::findings(&confirmed, me, name).into_iter().chain(second.older_relays(me, name)).collect()
 }
 
-/// The names of the members that should all be linked to each other.
-fn linkable(node: &Node) -> BTreeMap<NodeId, String> {
+/// Returns the names of the members that should all be linked to each other.
+fn linkable_members(node: &Node) -> BTreeMap<NodeId, String> {
     let members = node.members();
     let zone = members.iter().find(|member| member.node == node.id()).map(|own| own.info.zone.clone());
     let linkable = members.into_iter().filter(|member| {
@@ -115,12 +116,12 @@ fn linkable(node: &Node) -> BTreeMap<NodeId, String> {
     linkable.map(|member| (member.node, member.name)).collect()
 }
 
-async fn survey(handle: &NetworkHandle, members: &BTreeMap<NodeId, String>) -> Survey {
+async fn survey(handle: &NetworkHandle, members: &BTreeMap<NodeId, String>) -> LinkSurvey {
     let own = link_list(handle).await;
     let peers = own.linked.iter().copied().filter(|peer| members.contains_key(peer)).take(QUERIED_MAX);
     let query =
         |peer: NodeId| async move { (peer, timeout(QUERY_TIMEOUT, ask_links(&handle.net, peer)).await) };
-    let mut survey = Survey { members: members.keys().copied().collect(), ..Survey::default() };
+    let mut survey = LinkSurvey { members: members.keys().copied().collect(), ..LinkSurvey::default() };
     for (peer, response) in join_all(peers.map(query)).await {
         match response {
             Ok(Ok(list)) => {
@@ -139,6 +140,6 @@ async fn survey(handle: &NetworkHandle, members: &BTreeMap<NodeId, String>) -> S
 
 /// Queries a node for its links.
 async fn ask_links(net: &Net, node: NodeId) -> io::Result<LinkList> {
-    let mut recv = query::question(net, node, 10, None).await?;
+    let mut recv = query::send_query(net, node, 10, None).await?;
     frame::read_sole_head("a node's list of links", &mut recv, LINK_LIST_BYTES_MAX).await
 }

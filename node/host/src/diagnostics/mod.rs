@@ -1,5 +1,5 @@
-//! What a running node finds of itself: it gathers the facts that [`crate::doctor`] judges, and asks
-//! its peers whether they reach it and what time it is there.
+//! Self-diagnosis of a running node. Gathers the facts that [`crate::doctor`] evaluates, and queries peers
+//! for their time and for whether they can reach this node.
 
 pub mod diagnosis;
 mod expiry;
@@ -42,14 +42,15 @@ use std::path::PathBuf;
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// How often a node looks whether something new is wrong, to tell it as an event.
-const LOOK: Duration = Duration::from_secs(10);
-/// Peers that are asked whether they reach this node.
-const ASKED_MAX: usize = 8;
-/// A peer that turned this node away so long ago may take it now. Peers are dialled more often.
-const REFUSALS_COUNT_FOR: Duration = Duration::from_secs(300);
-/// They try for three seconds.
-const PATIENCE: Duration = Duration::from_secs(6);
+/// Interval at which the node checks for new problems to report as events.
+const CHECK_INTERVAL: Duration = Duration::from_secs(10);
+/// Maximum number of peers that are requested to test whether they can reach this node.
+const PROBE_PEERS_MAX: usize = 8;
+/// Time after which a peer's refusal is ignored, because the peer may have started to accept this node. Peers
+/// are dialled more often than this.
+const REFUSAL_TTL: Duration = Duration::from_secs(300);
+/// Timeout of a reachability probe. The peer tries to connect for three seconds.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// The sources of the facts that the checks evaluate.
 #[derive(Clone)]
@@ -71,10 +72,11 @@ pub struct Diagnostics {
     pub links_fault: Fault,
 }
 
-/// What a peer says of this node: whether it reaches it anew, and the time there.
+/// A peer's response to a reachability probe: whether it can open a new connection to this node, and its
+/// current time.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
-pub struct Word {
+pub struct ProbeResponse {
     #[n(0)]
     wall: Wall,
     #[n(1)]
@@ -85,21 +87,21 @@ pub struct Word {
     tcp: bool,
 }
 
-/// What is asked of the node between two inputs.
+/// A snapshot of the node state that the checks need, taken between two inputs.
 struct Facts {
     troubles: Vec<Trouble>,
     names: BTreeMap<NodeId, String>,
-    /// Names and versions of the members that are there.
+    /// Names and versions of the other members that are not down and have not left.
     versions: Vec<(String, String)>,
     addresses: Vec<SocketAddr>,
     certificate: Option<Result<Certificate, CertificateError>>,
-    /// Members that are held for dead, and where they were.
+    /// Members that have been declared down, and their last known addresses.
     down: Vec<(NodeId, Vec<SocketAddr>)>,
     /// Members that should be reachable at any time, and their addresses.
     always_connected: BTreeMap<NodeId, Vec<SocketAddr>>,
-    /// Satellites, where no station is known.
-    stationless: Vec<String>,
-    /// The messages that wait here.
+    /// Names of the satellites, if no ground station is known.
+    satellites_without_station: Vec<String>,
+    /// The message queues on this node.
     queues: Vec<Queue>,
     is_scheduled: bool,
     groups: Vec<GroupView>,
@@ -108,14 +110,14 @@ struct Facts {
 }
 
 impl Facts {
-    fn of(node: &Node, now: Wall) -> Self {
+    fn collect(node: &Node, now: Wall) -> Self {
         let members = node.members();
-        let is_there = |state: MemberState| !matches!(state, MemberState::Down | MemberState::Left);
-        let others = || members.iter().filter(|m| m.node != node.id() && is_there(m.state));
+        let is_present = |state: MemberState| !matches!(state, MemberState::Down | MemberState::Left);
+        let others = || members.iter().filter(|m| m.node != node.id() && is_present(m.state));
         let own = members.iter().find(|member| member.node == node.id());
         let verify = |bytes: &[u8]| Certificate::verify(bytes, node.authority(), now, &Strict);
-        let is_missed = |m: &&MemberReport| m.state == MemberState::Down && m.info.left != Some(true);
-        let down = members.iter().filter(is_missed);
+        let is_down = |m: &&MemberReport| m.state == MemberState::Down && m.info.left != Some(true);
+        let down = members.iter().filter(is_down);
         let plans = || members.iter().filter(|m| m.info.left != Some(true)).map(|m| (&m.name, &m.info.plan));
         let has_site = plans().any(|(_, plan)| plan.as_ref().is_some_and(|plan| plan.site.is_some()));
         let orbits = plans().filter(|(_, plan)| plan.as_ref().is_some_and(|plan| plan.orbit.is_some()));
@@ -125,10 +127,10 @@ impl Facts {
         });
         Self {
             always_connected: always_connected.map(|m| (m.node, m.info.socket_addresses())).collect(),
-            stationless: orbits.filter(|_| !has_site).map(|(name, _)| name.clone()).collect(),
+            satellites_without_station: orbits.filter(|_| !has_site).map(|(name, _)| name.clone()).collect(),
             queues: node.message_queues(),
             is_scheduled,
-            expiry: expiry::facts(node, now),
+            expiry: expiry::collect(node, now),
             stopped: view::stop_reasons(node),
             groups: view::groups::monitored(node),
             down: down.map(|m| (m.node, m.info.socket_addresses())).collect(),
@@ -144,7 +146,7 @@ impl Facts {
         self.names.get(&node).cloned().unwrap_or_else(|| node.short())
     }
 
-    fn sought(&self, peers: impl IntoIterator<Item = (NodeId, Vec<SocketAddr>)>) -> Vec<Sought> {
+    fn describe_peers(&self, peers: impl IntoIterator<Item = (NodeId, Vec<SocketAddr>)>) -> Vec<Sought> {
         let sought = |(node, addresses): (NodeId, Vec<SocketAddr>)| Sought {
             node,
             name: self.name(node),
@@ -154,22 +156,24 @@ impl Facts {
     }
 }
 
-/// Peers that turned this node away of late, and why.
-fn turned_away(handle: &Diagnostics) -> BTreeMap<NodeId, String> {
-    let since = wall_now() - REFUSALS_COUNT_FOR;
+/// Returns the peers that recently refused this node, with their reasons.
+fn recent_refusals(handle: &Diagnostics) -> BTreeMap<NodeId, String> {
+    let since = wall_now() - REFUSAL_TTL;
     let refusals = handle.events.events_that(|e| e.kind == EventKind::PeerRefused && e.at_ms >= since.0);
     let by_peer = |event: Event| Some((event.about?, event.cause?.strip_prefix(REFUSED_BY_PEER)?.to_owned()));
     // A node of another mesh refuses this one regardless of its key.
     refusals.into_iter().filter_map(by_peer).filter(|(_, why)| !why.starts_with(OTHER_MESH)).collect()
 }
 
-/// All that a node knows without asking anybody: cheap enough for each `status`.
+/// Returns the findings that need no queries to peers. Cheap enough to run for each `status`.
 pub async fn findings(handle: &Diagnostics) -> Vec<Finding> {
     let now = handle.clock.corrected_wall();
-    let Some(facts) = handle.actor.ask(move |node| Facts::of(node, now)).await else { return Vec::new() };
+    let Some(facts) = handle.actor.ask(move |node| Facts::collect(node, now)).await else {
+        return Vec::new();
+    };
     let folder = &handle.folder;
     let mut found: Vec<Finding> = Vec::new();
-    let judged = disk::read(folder).ok().map(|disk| disk::judge(folder, disk));
+    let disk_finding = disk::read(folder).ok().map(|disk| disk::judge(folder, disk));
     let mut sought = BTreeMap::new();
     let view = network::paths(&handle.network).await;
     found.extend(diagnosis::findings(&handle.network, &view));
@@ -181,21 +185,21 @@ pub async fn findings(handle: &Diagnostics) -> Vec<Finding> {
         let is_member = facts.names.contains_key(&peer.node) || handle.network.state.is_configured(peer.node);
         is_member && !handle.net.is_up(peer.node)
     });
-    let mut turned_away = turned_away(handle);
+    let mut turned_away = recent_refusals(handle);
     handle.net.peers().iter().for_each(|linked| drop(turned_away.remove(linked)));
     for trouble in &facts.troubles {
         match trouble {
             Trouble::Twin { began } => found.push(identity::twin(*began)),
             Trouble::Disk => {
                 let why = handle.disk_fault.get().unwrap_or_default();
-                found.extend(disk::store_takes_none(folder, &why, judged.as_ref()));
+                found.extend(disk::store_takes_none(folder, &why, disk_finding.as_ref()));
             }
             Trouble::Clock { ahead_ms } => found.push(clock::off(*ahead_ms)),
             Trouble::ClockDisputed { peer, ahead_ms } => {
                 found.push(clock::disputed(&facts.name(*peer), *ahead_ms));
             }
             Trouble::Unreached { sought: unlinked, .. } => sought.extend(unlinked.iter().cloned()),
-            // Those that come later bring words of their own.
+            // Variants that are added later provide their own descriptions.
             _ => {}
         }
     }
@@ -212,10 +216,11 @@ pub async fn findings(handle: &Diagnostics) -> Vec<Finding> {
             && !refused.contains(node)
     });
     let named: BTreeSet<NodeId> = sought.keys().copied().collect();
-    let unreached = links::unreached_through(&facts.sought(sought), linked, view.network.proxy.as_deref());
+    let unreached =
+        links::unreached_with_proxy(&facts.describe_peers(sought), linked, view.network.proxy.as_deref());
     let is_cut_off = linked == 0 && unreached.is_some();
     let blocked = blocked.into_iter().map(|PeerAddress { node, addresses }| (node, addresses));
-    found.extend(links::udp_blocked(&facts.sought(blocked)));
+    found.extend(links::udp_blocked(&facts.describe_peers(blocked)));
     let names: Vec<String> = turned_away.keys().map(|node| facts.name(*node)).collect();
     found.extend(turned_away.values().next().and_then(|why| links::turned_away(&names, why)));
     found.extend(unreached);
@@ -224,21 +229,21 @@ pub async fn findings(handle: &Diagnostics) -> Vec<Finding> {
         found.extend(links::unmet(&emulated.unmet(), &members, file));
         found.extend(handle.links_fault.get().map(|why| links::unread(&why, file)));
     }
-    found.extend(trust::expiring(&facts.expiry));
+    found.extend(trust::expiry_findings(&facts.expiry));
     if !facts.is_scheduled {
-        found.extend(trust::secrets(&secrets::last_copies(&handle.secrets)));
+        found.extend(trust::secret_findings(&secrets::cached_copies(&handle.secrets)));
     }
-    found.extend(mesh::stopped(&facts.stopped));
+    found.extend(mesh::stopped_workloads(&facts.stopped));
     found.extend(stores::findings(&facts.groups));
-    found.extend(providers::findings(outages::own(&handle.providers, None).await));
-    found.extend(links::stationless(&facts.stationless));
+    found.extend(providers::findings(outages::local_outages(&handle.providers, None).await));
+    found.extend(links::stationless(&facts.satellites_without_station));
     found.extend(mesh::crowded(&facts.queues, facts.is_scheduled));
-    // A link to a process that was killed lasts longer than what its watchers make of it.
-    // A node that is cut off cannot tell whether the others are down.
+    // The link to a killed process stays up after the watchers have declared the node down. An isolated node
+    // cannot determine whether other members are down.
     let down = facts.down.iter().filter(|(node, _)| !is_cut_off && !named.contains(node)).cloned();
-    found.extend(links::down(&facts.sought(down)));
+    found.extend(links::down(&facts.describe_peers(down)));
     found.extend(links::advertised(&handle.net.addresses().borrow(), &facts.addresses));
-    found.extend(judged);
+    found.extend(disk_finding);
     let meminfo = std::fs::read_to_string("/proc/meminfo").unwrap_or_default();
     let offered = handle.settings.capacity.memory_bytes;
     found.extend(disk::memory(&meminfo).map(|memory| disk::judge_memory(memory, offered)));
@@ -250,41 +255,43 @@ pub async fn findings(handle: &Diagnostics) -> Vec<Finding> {
     sorted(found)
 }
 
-/// The same, and what peers say that are asked now.
-pub async fn examined(handle: &Diagnostics) -> Vec<Finding> {
-    let asked =
-        network::working_peers(&handle.network).into_iter().take(ASKED_MAX).map(|peer| ask(handle, peer));
-    let (words, pairs, (), copies, mut failing) = tokio::join!(
-        join_all(asked),
+/// Returns all local findings, plus those that require querying peers.
+pub async fn run_all_checks(handle: &Diagnostics) -> Vec<Finding> {
+    let probes = network::working_peers(&handle.network)
+        .into_iter()
+        .take(PROBE_PEERS_MAX)
+        .map(|peer| request_probe(handle, peer));
+    let (outcomes, pairs, (), copies, mut failing) = tokio::join!(
+        join_all(probes),
         diagnosis::unreachable_pairs(&handle.network),
         handle.network.state.await_first_lookups(),
         secrets::copies(&handle.secrets),
-        outages::elsewhere(&handle.providers, None)
+        outages::remote_outages(&handle.providers, None)
     );
     // After the queries, because a path may be found lost while they wait.
     let (mut found, view) = tokio::join!(findings(handle), network::paths(&handle.network));
     found.extend(pairs);
-    failing.extend(outages::own(&handle.providers, None).await);
+    failing.extend(outages::local_outages(&handle.providers, None).await);
     found.retain(|finding| finding.code != providers::CODE);
     found.extend(providers::findings(failing));
     if handle.actor.ask(|node| node.is_scheduled(node.id())).await == Some(false) {
-        found.extend(trust::secrets(&copies));
+        found.extend(trust::secret_findings(&copies));
     }
-    let (mut sights, mut clocks, mut silent) = (Vec::new(), Vec::new(), Vec::new());
-    for word in words.into_iter().flatten() {
-        let (name, ahead_ms, word) = match word {
-            Answer::Word(name, ahead_ms, word) => (name, ahead_ms, word),
-            Answer::Silence(peer, name) => {
-                silent.extend(paths::may_lose_udp(view.to(peer)).then_some(name));
+    let (mut attempts, mut clocks, mut silent) = (Vec::new(), Vec::new(), Vec::new());
+    for probed in outcomes.into_iter().flatten() {
+        let (name, ahead_ms, probed) = match probed {
+            ProbeOutcome::Responded(name, ahead_ms, probed) => (name, ahead_ms, probed),
+            ProbeOutcome::TimedOut(peer, name) => {
+                silent.extend(paths::may_lose_udp(view.path_to(peer)).then_some(name));
                 continue;
             }
         };
         clocks.push((name.clone(), ahead_ms));
-        // Whether a stranger reaches a node whose links are emulated says nothing of the network.
-        if let Ok(address) = word.address.parse()
+        // With emulated links, an unauthenticated connection attempt reveals nothing about the network.
+        if let Ok(address) = probed.address.parse()
             && handle.net.emulated().is_none()
         {
-            sights.push(Sight { peer: name, address, reach: Reach { udp: word.udp, tcp: word.tcp } });
+            attempts.push(Sight { peer: name, address, reach: Reach { udp: probed.udp, tcp: probed.tcp } });
         }
     }
     found.extend(links::silent(&silent));
@@ -292,9 +299,9 @@ pub async fn examined(handle: &Diagnostics) -> Vec<Finding> {
     let nat = view.network.nat;
     let own = handle.net.addresses().borrow().clone();
     let advertised: Vec<SocketAddr> =
-        handle.network.state.own().advertised.into_iter().flat_map(|name| name.addresses).collect();
-    found.extend(paths::without_nat_failures(&mut sights, nat, &own, &advertised));
-    found.extend(links::reached(&sights));
+        handle.network.state.own_state().advertised.into_iter().flat_map(|name| name.addresses).collect();
+    found.extend(paths::without_nat_failures(&mut attempts, nat, &own, &advertised));
+    found.extend(links::reached(&attempts));
     let linked = network::working_peers(&handle.network).len();
     if linked > 0 || found.iter().all(|finding| finding.code != "unreached") {
         found.push(Finding::ok("links", format!("linked members: {linked}")));
@@ -302,63 +309,65 @@ pub async fn examined(handle: &Diagnostics) -> Vec<Finding> {
     sorted(found)
 }
 
-/// What came of a question to a peer, with its name.
-enum Answer {
-    /// How far this machine's clock is ahead of its own, and what it says.
-    Word(String, i64, Word),
-    /// Nothing came.
-    Silence(NodeId, String),
+/// The outcome of a reachability probe, with the peer's name.
+enum ProbeOutcome {
+    /// The peer responded. Contains the milliseconds by which this machine's clock is ahead of the peer's,
+    /// and the response.
+    Responded(String, i64, ProbeResponse),
+    /// The peer did not respond in time.
+    TimedOut(NodeId, String),
 }
 
-/// Asks a peer. One of an earlier version does not know the question, and gives no answer.
-async fn ask(handle: &Diagnostics, peer: NodeId) -> Option<Answer> {
+/// Requests a reachability probe from a peer. A peer of an earlier version does not support the request,
+/// which yields `None`.
+async fn request_probe(handle: &Diagnostics, peer: NodeId) -> Option<ProbeOutcome> {
     let known = move |node: &Node| {
         let is_away = !matches!(node.member_state(peer), MemberState::Alive | MemberState::Suspect);
         (node.name(peer), is_away || node.is_scheduled(peer))
     };
     let (name, may_be_silent) = handle.actor.ask(known).await?;
-    let Ok(word) = timeout(PATIENCE, ask_whether_reached(&handle.net, peer)).await else {
-        return (!may_be_silent).then_some(Answer::Silence(peer, name));
+    let Ok(response) = timeout(PROBE_TIMEOUT, ask_whether_reached(&handle.net, peer)).await else {
+        return (!may_be_silent).then_some(ProbeOutcome::TimedOut(peer, name));
     };
-    let (word, way) = (word.ok()?, handle.net.rtt(peer).unwrap_or_default() / 2);
-    let ahead = i128::from(wall_now().0) - i128::from((word.wall + way).0);
-    Some(Answer::Word(name, i64::try_from(ahead).ok()?, word))
+    let (response, one_way_delay) = (response.ok()?, handle.net.rtt(peer).unwrap_or_default() / 2);
+    let ahead = i128::from(wall_now().0) - i128::from((response.wall + one_way_delay).0);
+    Some(ProbeOutcome::Responded(name, i64::try_from(ahead).ok()?, response))
 }
 
-/// Answers a member that wants to know whether it can be reached. Only the place where it is linked
-/// from is tried, so that nobody is sent anywhere else by it.
-pub async fn answer(net: &Net, clock: &MeshClock, peer: NodeId) -> Word {
+/// Handles a member's request to test whether it is reachable. Tries only the address from which the member
+/// is linked, so that the request cannot direct this node to another host.
+pub async fn handle_probe(net: &Net, clock: &MeshClock, peer: NodeId) -> ProbeResponse {
     // A relayed or TCP link has no address to try, and the response has only the time.
     let (address, Reach { udp, tcp }) = match net.address(peer) {
         Some(address) => (address.to_string(), orbweave_net::reach(address).await),
         None => Default::default(),
     };
-    // Last, since its reader compares it with the moment at which it arrives.
-    Word { wall: clock.corrected_wall(), address, udp, tcp }
+    // Read the time last, because the receiver compares it with the time of arrival.
+    ProbeResponse { wall: clock.corrected_wall(), address, udp, tcp }
 }
 
-/// Tells what is wrong as an event, once each time that it begins.
+/// Checks for problems periodically, and records an event each time a problem starts.
 pub async fn watch(handle: Diagnostics) {
     let mut known = BTreeSet::new();
     loop {
         tokio::select! {
-            () = tokio::time::sleep(LOOK) => {}
+            () = tokio::time::sleep(CHECK_INTERVAL) => {}
             () = handle.actor.stopped() => return,
         }
-        let mut wrong = findings(&handle).await;
-        // Those about stored data and providers have events of their own, each with its workload.
+        let mut problems = findings(&handle).await;
+        // Findings about stored data and providers have their own events, each with its workload.
         let has_own_event = |code: &str| code.starts_with(stores::CODE_PREFIX) || code == providers::CODE;
-        wrong.retain(|finding| finding.is_wrong() && !has_own_event(&finding.code));
-        wrong
+        problems.retain(|finding| finding.is_wrong() && !has_own_event(&finding.code));
+        problems
             .iter()
             .filter(|finding| !known.contains(&finding.code))
             .for_each(|new| handle.events.found(new));
-        known = wrong.into_iter().map(|finding| finding.code).collect();
+        known = problems.into_iter().map(|finding| finding.code).collect();
     }
 }
 
-/// Whether a peer reaches this node, by a new connection.
-async fn ask_whether_reached(net: &Net, node: NodeId) -> io::Result<Word> {
-    let mut recv = query::question(net, node, 5, None).await?;
-    frame::read_sole_head("what a peer says of this node", &mut recv, query::REQUEST_BYTES_MAX).await
+/// Requests that a peer test whether it can open a new connection to this node.
+async fn ask_whether_reached(net: &Net, node: NodeId) -> io::Result<ProbeResponse> {
+    let mut recv = query::send_query(net, node, 5, None).await?;
+    frame::read_sole_head("a peer's reachability report", &mut recv, query::REQUEST_BYTES_MAX).await
 }

@@ -23,28 +23,28 @@ pub async fn outages(handle: ProviderQueries, events: EventLog, logs: Arc<Journa
     let (mut tracker, started) = (Tracker::default(), Instant::now());
     let mut probing = tokio::spawn(async {});
     while timeout(CHECK_EVERY, handle.actor.stopped()).await.is_err() {
-        let outages = outages::own(&handle, None).await;
+        let outages = outages::local_outages(&handle, None).await;
         if !outages.is_empty() && probing.is_finished() {
             let providers = handle.providers.clone();
             probing = tokio::spawn(async move { providers.probe_outages().await });
         }
         for change in tracker.update(outages, started.elapsed()) {
-            record(handle.actor.id(), &events, &logs, change);
+            record_change(handle.actor.id(), &events, &logs, change);
         }
     }
     probing.abort();
 }
 
-fn record(node: NodeId, events: &EventLog, logs: &Journal, change: Change) {
-    // The kinds of event are a released enum.
+fn record_change(node: NodeId, events: &EventLog, logs: &Journal, change: Change) {
+    // Reuse existing event kinds, because the enum is part of the released API.
     let (kind, text, workload) = match change {
-        Change::Started(outage) => (EventKind::Trouble, providers::summary(&outage), outage.workload),
-        Change::Ended(outage) => (EventKind::LinkUp, providers::recovery(&outage), outage.workload),
+        Change::Started(outage) => (EventKind::Trouble, providers::format_outage(&outage), outage.workload),
+        Change::Ended(outage) => (EventKind::LinkUp, providers::format_recovery(&outage), outage.workload),
     };
     let at_ms = wall_now().0;
     let mut event = Event::new(at_ms, node, kind, text.clone());
     event.workload = Some(workload.clone());
-    events.keep(event);
+    events.push_event(event);
     logs.push(
         LogLine { at_ms, node, workload, instance: InstanceId(0), stream: LogStream::Host, text }.into(),
     );
@@ -56,6 +56,6 @@ pub async fn stores(actor: ActorHandle, events: EventLog, started: Instant) {
     while timeout(STORES_COMPARED_EVERY, actor.stopped()).await.is_err() {
         let Some(groups) = actor.ask(view::groups::monitored).await else { return };
         let changes = tracker.update(&groups, actor.id(), wall_now().0, started.elapsed());
-        changes.into_iter().for_each(|event| events.keep(event));
+        changes.into_iter().for_each(|event| events.push_event(event));
     }
 }

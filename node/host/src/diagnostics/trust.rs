@@ -2,42 +2,43 @@
 
 use super::expiry::{Delegation, Expiry};
 use orbweave_api::finding::Finding;
-use orbweave_api::finding::some_of;
+use orbweave_api::finding::format_names;
 use orbweave_api::secret::SecretCopies;
 use orbweave_trust::Roles;
 
-/// Delegations that are listed one by one, the earliest first.
+/// Maximum number of expiring delegations that are listed, the earliest first.
 const DELEGATIONS_MAX: usize = 10;
 
-pub fn expiring(expiry: &Expiry) -> Vec<Finding> {
-    let mut found: Vec<Finding> = expiry.delegations.iter().take(DELEGATIONS_MAX).map(delegation).collect();
+pub fn expiry_findings(expiry: &Expiry) -> Vec<Finding> {
+    let mut found: Vec<Finding> =
+        expiry.delegations.iter().take(DELEGATIONS_MAX).map(delegation_finding).collect();
     if let Some(first) = expiry.certificates.iter().map(|(_, expires)| expires).min() {
         let names: Vec<String> = expiry.certificates.iter().map(|(name, _)| name.clone()).collect();
         let what = format!(
             "certificate renewal is overdue for {}; the first expires on {first} UTC",
-            some_of(&names)
+            format_names(&names)
         );
-        found.push(Finding::warning("certificate-renewal", what, restore_admission(&[])));
+        found.push(Finding::warning("certificate-renewal", what, restore_admission_fix(&[])));
     }
     if let Some(dead) = &expiry.no_admission_holder {
         let what =
             "no live node holds a valid admission key: no node can join, and no certificate is renewed";
-        found.push(Finding::warning("admission-key", what, restore_admission(dead)));
+        found.push(Finding::warning("admission-key", what, restore_admission_fix(dead)));
     }
     found
 }
 
-fn restore_admission(dead_holders: &[String]) -> String {
+fn restore_admission_fix(dead_holders: &[String]) -> String {
     let holder = match dead_holders {
         [] => "the node that holds admission.key".to_owned(),
-        names => some_of(names),
+        names => format_names(names),
     };
     format!(
         "start {holder}, or copy admission.key into the state directory of a live node and restart that node"
     )
 }
 
-fn delegation(Delegation { key, roles, expires }: &Delegation) -> Finding {
+fn delegation_finding(Delegation { key, roles, expires }: &Delegation) -> Finding {
     let certificates =
         if roles.contains(Roles::ADMIT) { ", and so do the certificates that it issued" } else { "" };
     let what =
@@ -49,11 +50,11 @@ fn delegation(Delegation { key, roles, expires }: &Delegation) -> Finding {
     )
 }
 
-pub fn secrets(all: &[SecretCopies]) -> Vec<Finding> {
+pub fn secret_findings(all: &[SecretCopies]) -> Vec<Finding> {
     // The names of the matching secrets, and the command that sets the first again.
     let matching = |test: fn(&SecretCopies) -> bool| {
         let names: Vec<String> = all.iter().filter(|secret| test(secret)).map(|s| s.name.clone()).collect();
-        names.first().map(|first| (some_of(&names), format!("orbweave secret set {first}")))
+        names.first().map(|first| (format_names(&names), format!("orbweave secret set {first}")))
     };
     let lost = matching(|secret| secret.copies == 0).map(|(names, set)| {
         let what = format!("no reachable node has a copy of the secret {names}");
@@ -84,7 +85,7 @@ mod tests {
     fn secrets_are_reported_by_their_copies_and_their_key() {
         let codes = |copies, wanted, revoked| {
             let secret = SecretCopies { name: "db".to_owned(), copies, wanted, nodes: Vec::new(), revoked };
-            secrets(&[secret]).into_iter().map(|finding| finding.code).collect::<Vec<_>>()
+            secret_findings(&[secret]).into_iter().map(|finding| finding.code).collect::<Vec<_>>()
         };
         assert_eq!(codes(1, 1, None), [""; 0]);
         assert_eq!(codes(2, 3, None), ["secret-copies"]);

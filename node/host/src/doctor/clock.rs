@@ -1,67 +1,68 @@
-//! This machine's clock, against those of peers and against what was written down.
+//! Checks this machine's clock against the clocks of peers and against file timestamps.
 
-use super::some_of;
+use super::format_names;
 use orbweave_api::finding::Finding;
 use orbweave_core::trouble::{span, span_in_words};
 use orbweave_model::Wall;
 use std::path::Path;
 
-/// What the core leaves alone too.
+/// Maximum clock offset that is not reported. The core tolerates the same offset.
 const TOLERANCE_MS: u64 = 5_000;
-/// Files may be dated a little ahead of the clock that wrote them.
-const FILES_AHEAD_MS: u64 = 60_000;
+/// Maximum amount by which a file's timestamp may be ahead of the clock that wrote it.
+const FILE_TIME_TOLERANCE_MS: u64 = 60_000;
 
-fn against(ahead_ms: i64, whom: &str) -> String {
-    format!("this machine's clock is {} {whom}", span_in_words(ahead_ms))
+fn format_offset(ahead_ms: i64, reference: &str) -> String {
+    format!("this machine's clock is {} {reference}", span_in_words(ahead_ms))
 }
 
-/// The command that sets the clock on this system.
+/// Returns the command that sets the clock on this system.
 pub fn way_to_set() -> String {
     let path = std::env::var_os("PATH").unwrap_or_default();
-    let has = |program: &str| std::env::split_paths(&path).any(|folder| folder.join(program).is_file());
-    way_with(Path::new("/run/systemd/system").exists(), has)
+    let has_program = |program: &str| std::env::split_paths(&path).any(|dir| dir.join(program).is_file());
+    set_clock_command(Path::new("/run/systemd/system").exists(), has_program)
 }
 
-fn way_with(systemd: bool, has: impl Fn(&str) -> bool) -> String {
-    if systemd && has("timedatectl") {
+fn set_clock_command(systemd: bool, has_program: impl Fn(&str) -> bool) -> String {
+    if systemd && has_program("timedatectl") {
         "sudo timedatectl set-ntp true".to_owned()
-    } else if has("chronyc") {
+    } else if has_program("chronyc") {
         "sudo chronyc makestep".to_owned()
     } else {
         "sudo date -u -s 'YYYY-MM-DD HH:MM:SS'".to_owned()
     }
 }
 
-/// Most peers say another time. The node goes by theirs.
+/// Reports that this machine's clock differs from that of most peers. The node uses the peers' time.
 pub fn off(ahead_ms: i64) -> Finding {
-    Finding::error("clock", against(ahead_ms, "its peers'"), way_to_set())
+    Finding::error("clock", format_offset(ahead_ms, "its peers'"), way_to_set())
 }
 
-/// Two nodes differ, and nobody else is there to tell which is right.
+/// Reports that the clocks of two nodes differ, with no third node to decide which is correct.
 pub fn disputed(peer: &str, ahead_ms: i64) -> Finding {
     let what = format!(
-        "{}, and no third node is there to tell which is right",
-        against(ahead_ms, &format!("{peer}'s"))
+        "{}, and there is no third node to decide which is correct",
+        format_offset(ahead_ms, &format!("{peer}'s"))
     );
-    Finding::warning("clock", what, format!("on the one that is wrong: {}", way_to_set()))
+    Finding::warning("clock", what, format!("on the node whose clock is wrong: {}", way_to_set()))
 }
 
-/// Each peer that was asked, and how far this machine is ahead of it.
+/// Compares this machine's clock with those of peers. Each entry is a peer's name and the number of
+/// milliseconds by which this machine is ahead of that peer.
 pub fn among(peers: &[(String, i64)]) -> Option<Finding> {
     let differs = |(_, ahead): &&(String, i64)| ahead.unsigned_abs() > TOLERANCE_MS;
     if peers.is_empty() {
         return None;
     }
-    let mut off_by: Vec<i64> = peers.iter().map(|(_, ahead)| *ahead).collect();
-    if off_by.len().is_multiple_of(2) {
-        // This machine's own word, so that there is a majority.
-        off_by.push(0);
+    let mut offsets: Vec<i64> = peers.iter().map(|(_, ahead)| *ahead).collect();
+    if offsets.len().is_multiple_of(2) {
+        // Count this machine's own clock to break a tie.
+        offsets.push(0);
     }
-    off_by.sort_unstable();
-    let median = off_by[off_by.len() / 2];
+    offsets.sort_unstable();
+    let median = offsets[offsets.len() / 2];
     let differing: Vec<&(String, i64)> = peers.iter().filter(differs).collect();
     Some(match &differing[..] {
-        [] => Finding::ok("clock", format!("the clock agrees with that of {}", some_of(&names(peers)))),
+        [] => Finding::ok("clock", format!("the clock agrees with that of {}", format_names(&names(peers)))),
         [(name, ahead)] if peers.len() == 1 => disputed(name, *ahead),
         [..] if median.unsigned_abs() > TOLERANCE_MS => off(median),
         [(name, ahead), ..] => {
@@ -75,12 +76,15 @@ fn names(peers: &[(String, i64)]) -> Vec<String> {
     peers.iter().map(|(name, _)| name.clone()).collect()
 }
 
-/// The newest thing that was written down lies ahead of the clock.
+/// Reports an error if the clock is behind `newest`, the modification time of the most recently written file.
 pub fn behind_files(now: Wall, newest: Wall, file: &Path) -> Option<Finding> {
     let behind = newest.0.saturating_sub(now.0);
-    (behind > FILES_AHEAD_MS).then(|| {
-        let what =
-            format!("this machine's clock is {} behind what it wrote to {}", span(behind), file.display());
+    (behind > FILE_TIME_TOLERANCE_MS).then(|| {
+        let what = format!(
+            "this machine's clock is {} behind the modification time of {}",
+            span(behind),
+            file.display()
+        );
         Finding::error("clock", what, way_to_set())
     })
 }
@@ -96,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn a_clock_that_most_peers_contradict_is_wrong_and_one_peer_alone_decides_nothing() {
+    fn clock_is_wrong_if_most_peers_disagree_but_one_peer_is_inconclusive() {
         let what = |ahead: &[i64]| among(&peers(ahead)).unwrap();
         assert_eq!(among(&[]), None);
         assert_eq!(what(&[100, -2_000]).what, "the clock agrees with that of n1 and n2");
@@ -105,24 +109,28 @@ mod tests {
         assert!(wrong.fix.is_some());
         assert_eq!(
             what(&[-HOUR]).what,
-            "this machine's clock is an hour behind n1's, and no third node is there to tell which is right"
+            "this machine's clock is an hour behind n1's, and there is no third node to decide which is \
+             correct"
         );
         assert_eq!(what(&[0, 5, -HOUR]).what, "the clock of n3 is an hour ahead of the others'");
         assert_eq!(off(-549 * 24 * HOUR).what, "this machine's clock is 18 months behind its peers'");
     }
 
     #[test]
-    fn the_clock_is_set_by_what_the_system_has() {
-        assert!(way_with(true, |program| program == "timedatectl").contains("timedatectl"));
-        assert!(way_with(false, |program| program != "nothing").contains("chronyc"), "no systemd runs here");
-        assert!(way_with(false, |_| false).contains("date -u -s"));
+    fn set_clock_command_depends_on_installed_programs() {
+        assert!(set_clock_command(true, |program| program == "timedatectl").contains("timedatectl"));
+        assert!(
+            set_clock_command(false, |program| program != "nothing").contains("chronyc"),
+            "no systemd runs here"
+        );
+        assert!(set_clock_command(false, |_| false).contains("date -u -s"));
     }
 
     #[test]
     fn a_clock_behind_the_last_file_is_wrong() {
         let file = Path::new("state.redb");
         assert_eq!(behind_files(Wall(1_000_000), Wall(1_030_000), file), None);
-        let said = behind_files(Wall(0), Wall(90 * 86_400_000), file).unwrap().what;
-        assert_eq!(said, "this machine's clock is 3 months behind what it wrote to state.redb");
+        let text = behind_files(Wall(0), Wall(90 * 86_400_000), file).unwrap().what;
+        assert_eq!(text, "this machine's clock is 3 months behind the modification time of state.redb");
     }
 }

@@ -1,6 +1,6 @@
-//! The disk and the memory of a node's machine.
+//! Checks the disk and memory of a node's machine.
 
-use super::restart_with;
+use super::restart_command;
 use orbweave_api::finding::{Finding, Level};
 use orbweave_input::words;
 use orbweave_wasm::limit::DISK_LEFT_BYTES_MIN;
@@ -9,73 +9,76 @@ use std::path::Path;
 
 pub use crate::disk::{Disk, read};
 
-/// With less than this the store cannot grow by a single batch.
+/// Free space below which the disk counts as full: the store cannot write a single batch.
 const FULL_BYTES: u64 = 4 << 20;
 
-fn make_room(folder: &Path) -> String {
-    format!("make room: du -xh {} | sort -h | tail", folder.display())
+fn free_space_fix(dir: &Path) -> String {
+    format!("free up space: du -xh {} | sort -h | tail", dir.display())
 }
 
-/// The disk with the state directory.
-pub fn judge(folder: &Path, disk: Disk) -> Finding {
-    let at = folder.display();
+/// Checks that the disk with the state directory is writable and has enough free space and inodes.
+pub fn judge(dir: &Path, disk: Disk) -> Finding {
+    let at = dir.display();
     let free = words::bytes(disk.free);
     if disk.read_only {
-        let fix = "`dmesg | tail` says why; then: sudo mount -o remount,rw MOUNTPOINT";
+        let fix = "`dmesg | tail` shows why; then: sudo mount -o remount,rw MOUNTPOINT";
         Finding::error("disk", format!("the disk with {at} is mounted read-only"), fix)
     } else if disk.files == 0 {
         Finding::error(
             "disk",
-            format!("the disk with {at} takes no more files (no inodes)"),
-            make_room(folder),
+            format!("the disk with {at} cannot hold more files (no inodes)"),
+            free_space_fix(dir),
         )
     } else if disk.free < FULL_BYTES {
-        Finding::error("disk", format!("the disk with {at} is full: {free} left"), make_room(folder))
+        Finding::error("disk", format!("the disk with {at} is full: {free} left"), free_space_fix(dir))
     } else if disk.free < DISK_LEFT_BYTES_MIN {
-        let least = words::bytes(DISK_LEFT_BYTES_MIN);
-        let what = format!("the disk with {at} has {free} left: below {least} nothing large is taken");
-        Finding::warning("disk", what, make_room(folder))
+        let minimum = words::bytes(DISK_LEFT_BYTES_MIN);
+        let what =
+            format!("the disk with {at} has {free} left: below {minimum}, the node rejects large files");
+        Finding::warning("disk", what, free_space_fix(dir))
     } else {
         Finding::ok("disk", format!("the disk with {at} has {free} left"))
     }
 }
 
-/// The store takes no writes. Nothing is to be added where the disk itself says why.
-pub fn store_takes_none(folder: &Path, why: &str, disk: Option<&Finding>) -> Option<Finding> {
+/// Reports that the store cannot be written to. Returns `None` if the `disk` finding is an error, which
+/// already explains the failure.
+pub fn store_takes_none(dir: &Path, why: &str, disk: Option<&Finding>) -> Option<Finding> {
     if disk.is_some_and(|disk| disk.level == Level::Error) {
         return None;
     }
-    let what = format!("the store in {} takes no writes: {why}", folder.display());
+    let what = format!("cannot write to the store in {}: {why}", dir.display());
     let fix = disk.and_then(|disk| disk.fix.as_deref());
-    let fix = fix.unwrap_or("`dmesg | tail` says what the disk has; the node goes on once it can write");
+    let fix = fix.unwrap_or("`dmesg | tail` shows disk errors; the node resumes once it can write");
     Some(Finding::error("disk", what, fix))
 }
 
-/// Writes a file and takes it away again, as the store would.
-pub fn writable(folder: &Path) -> Option<Finding> {
-    let written = || -> io::Result<()> {
-        let mut file = tempfile::NamedTempFile::new_in(folder)?;
+/// Writes, syncs and removes a temporary file in the directory, as the store would. Returns a finding if that
+/// fails.
+pub fn writable(dir: &Path) -> Option<Finding> {
+    let try_write = || -> io::Result<()> {
+        let mut file = tempfile::NamedTempFile::new_in(dir)?;
         file.write_all(&[0; 4096])?;
         file.as_file().sync_all()
     };
-    let error = written().err()?;
+    let error = try_write().err()?;
     let fix = match error.kind() {
-        io::ErrorKind::PermissionDenied => format!("sudo chown -R \"$(id -un)\" {}", folder.display()),
-        _ => make_room(folder),
+        io::ErrorKind::PermissionDenied => format!("sudo chown -R \"$(id -un)\" {}", dir.display()),
+        _ => free_space_fix(dir),
     };
-    Some(Finding::error("disk", format!("{} cannot be written to: {error}", folder.display()), fix))
+    Some(Finding::error("disk", format!("{} cannot be written to: {error}", dir.display()), fix))
 }
 
-/// Memory of the machine, and what the node offers of it to replicas.
+/// The total and available memory of the machine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Memory {
-    /// All there is.
+    /// Total memory in bytes.
     pub total: u64,
-    /// What programs may still have.
+    /// Memory that is still available to programs, in bytes.
     pub available: u64,
 }
 
-/// What the kernel says (`/proc/meminfo`).
+/// Parses the contents of `/proc/meminfo`.
 pub fn memory(meminfo: &str) -> Option<Memory> {
     let bytes = |name: &str| {
         let line = meminfo.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))?;
@@ -84,22 +87,27 @@ pub fn memory(meminfo: &str) -> Option<Memory> {
     Some(Memory { total: bytes("MemTotal")?, available: bytes("MemAvailable")? })
 }
 
-/// A node that offers more than there is gets work on which the machine chokes.
+/// Warns if less than 5 % of memory is available, or if the node offers more memory than the machine has and
+/// would therefore accept work that overloads it.
 pub fn judge_memory(memory: Memory, offered: u64) -> Finding {
     let Memory { total, available } = memory;
-    let half = restart_with(&format!("--memory {}Mi", (total >> 21).max(1)));
-    let (all, left) = (words::bytes(total), words::bytes(available));
+    let fix = restart_command(&format!("--memory {}Mi", (total >> 21).max(1)));
+    let (total_text, available_text) = (words::bytes(total), words::bytes(available));
     if offered > total {
         let offered = words::bytes(offered);
         Finding::warning(
             "memory",
-            format!("the node offers {offered} of memory, and the machine has {all}"),
-            half,
+            format!("the node offers {offered} of memory, but the machine has only {total_text}"),
+            fix,
         )
     } else if available < total / 20 {
-        Finding::warning("memory", format!("the machine has {left} of {all} memory left"), half)
+        Finding::warning(
+            "memory",
+            format!("the machine has {available_text} of {total_text} memory left"),
+            fix,
+        )
     } else {
-        Finding::ok("memory", format!("the machine has {left} of {all} memory left"))
+        Finding::ok("memory", format!("the machine has {available_text} of {total_text} memory left"))
     }
 }
 
@@ -108,7 +116,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_disk_is_judged_by_what_is_left() {
+    fn disk_severity_depends_on_free_space() {
         let level = |free: u64, files: u64, read_only: bool| {
             let found = judge(Path::new("/s"), Disk { free, files, read_only });
             assert_eq!(found.is_wrong(), found.fix.is_some());
@@ -119,27 +127,31 @@ mod tests {
         assert_eq!(level(0, 9, false), Level::Error);
         assert_eq!(level(1 << 40, 0, false), Level::Error);
         assert_eq!(level(1 << 40, 9, true), Level::Error);
-        let folder = tempfile::tempdir().unwrap();
-        assert!(read(folder.path()).unwrap().files > 0);
-        assert_eq!(writable(folder.path()), None);
-        assert_eq!(writable(&folder.path().join("gone")).unwrap().code, "disk");
+        let dir = tempfile::tempdir().unwrap();
+        assert!(read(dir.path()).unwrap().files > 0);
+        assert_eq!(writable(dir.path()), None);
+        assert_eq!(writable(&dir.path().join("gone")).unwrap().code, "disk");
     }
 
     #[test]
-    fn why_the_store_takes_no_writes_is_told_with_what_mends_that() {
-        let folder = Path::new("/s");
-        let told = |disk: Disk| store_takes_none(folder, "an IO error", Some(&judge(folder, disk)));
-        let whole = Disk { free: 1 << 40, files: 9, read_only: false };
-        let broken = told(whole).unwrap();
+    fn store_write_failure_is_reported_with_cause_and_fix() {
+        let dir = Path::new("/s");
+        let finding_for = |disk: Disk| store_takes_none(dir, "an IO error", Some(&judge(dir, disk)));
+        let healthy = Disk { free: 1 << 40, files: 9, read_only: false };
+        let broken = finding_for(healthy).unwrap();
+        assert!(broken.what.ends_with("store in /s: an IO error") && broken.fix.unwrap().contains("dmesg"));
         assert!(
-            broken.what.ends_with("takes no writes: an IO error") && broken.fix.unwrap().contains("dmesg")
+            finding_for(Disk { free: FULL_BYTES, ..healthy })
+                .unwrap()
+                .fix
+                .unwrap()
+                .starts_with("free up space")
         );
-        assert!(told(Disk { free: FULL_BYTES, ..whole }).unwrap().fix.unwrap().starts_with("make room"));
-        assert_eq!(told(Disk { read_only: true, ..whole }), None);
+        assert_eq!(finding_for(Disk { read_only: true, ..healthy }), None);
     }
 
     #[test]
-    fn memory_that_is_offered_must_be_there() {
+    fn offered_memory_must_not_exceed_total_memory() {
         let read = memory("MemTotal:    8388608 kB\nMemFree: 1 kB\nMemAvailable:  4194304 kB\n").unwrap();
         assert_eq!(read, Memory { total: 8 << 30, available: 4 << 30 });
         assert_eq!(memory("nothing"), None);

@@ -1,17 +1,20 @@
-//! Who this node is: its key, its certificate, and whether another process is the same.
+//! Checks this node's identity: its key, its certificate, and whether another process uses the same key.
 
 use orbweave_api::finding::Finding;
 use orbweave_model::{NodeId, Wall};
 use orbweave_trust::{Certificate, CertificateError};
 
-const JOIN_AGAIN: &str = "make a ticket with `orbweave ticket create` on a member, then here, with the name that it had: orbweave join TICKET --name NAME -d";
-const RENEWER: &str = "start the node that holds admission.key (`orbweave up -d` there): this one then gets a new one by itself";
+const REJOIN_FIX: &str = "create a ticket with `orbweave ticket create` on a member, then here, with the node's previous name: \
+     orbweave join TICKET --name NAME -d";
+const RENEWAL_FIX: &str = "start the node that holds admission.key (`orbweave up -d` there): this node then gets a new \
+     certificate automatically";
 
-/// Another process has this node's key, and had it first. Only a running node can tell: before, a
-/// copy on the same machine shows as a taken port.
-pub fn twin(began: Wall) -> Finding {
+/// Reports a duplicate identity: another process, which started earlier, uses this node's key. Only a running
+/// node can detect this; before startup, a copy on the same machine appears as a port that is in use.
+pub fn twin(started_at: Wall) -> Finding {
     let what = format!(
-        "another process runs under this node's key since {began} UTC: one of both is a copy (a cloned disk, a restored backup)"
+        "another process has been running with this node's key since {started_at} UTC: one of the two is a copy \
+         (a cloned disk, a restored backup)"
     );
     Finding::error(
         "twin",
@@ -20,53 +23,58 @@ pub fn twin(began: Wall) -> Finding {
     )
 }
 
-/// What came of verifying this node's certificate.
+/// Converts the result of verifying this node's certificate into a finding.
 pub fn certificate(node: NodeId, verified: &Result<Certificate, CertificateError>, now: Wall) -> Finding {
     match verified {
         Ok(own) if own.node != node => {
             let what = format!(
-                "the certificate is that of node {}, and the key that of {}",
+                "the certificate belongs to node {}, but the key belongs to node {}",
                 own.node.short(),
                 node.short()
             );
-            Finding::error("certificate", what, JOIN_AGAIN)
+            Finding::error("certificate", what, REJOIN_FIX)
         }
-        Ok(own) => in_time(own, now),
+        Ok(own) => check_renewal(own, now),
         Err(CertificateError::Expired { certificate }) => {
             let what =
-                format!("the certificate of {} has expired on {} UTC", certificate.name, certificate.expires);
-            Finding::error("certificate", what, RENEWER)
+                format!("the certificate of {} expired on {} UTC", certificate.name, certificate.expires);
+            Finding::error("certificate", what, RENEWAL_FIX)
         }
         Err(error @ CertificateError::NotYetValid { .. }) => {
             Finding::error("certificate", error.to_string(), super::clock::way_to_set())
         }
-        Err(error) => Finding::error("certificate", error.to_string(), JOIN_AGAIN),
+        Err(error) => Finding::error("certificate", error.to_string(), REJOIN_FIX),
     }
 }
 
-/// It is renewed from half of its life on; with a quarter left nobody did so.
-fn in_time(own: &Certificate, now: Wall) -> Finding {
+/// Warns if renewal is overdue. Renewal starts halfway through the certificate's lifetime, and is overdue
+/// when only a quarter remains.
+fn check_renewal(own: &Certificate, now: Wall) -> Finding {
     let (from, until) = (own.renew_from(), own.expires);
-    let late = Wall(from.0 + until.0.saturating_sub(from.0) / 2);
-    if now < late {
+    let overdue_at = Wall(from.0 + until.0.saturating_sub(from.0) / 2);
+    if now < overdue_at {
         let what = format!(
-            "the certificate of {} holds until {until} UTC; from {from} on a node with admission.key renews it",
+            "the certificate of {} is valid until {until} UTC; a node with admission.key renews it after \
+             {from}",
             own.name
         );
         return Finding::ok("certificate", what);
     }
-    let what =
-        format!("the certificate of {} ends on {until} UTC, and was to be renewed since {from}", own.name);
-    Finding::warning("certificate", what, RENEWER)
+    let what = format!(
+        "the certificate of {} expires on {until} UTC, and has been due for renewal since {from}",
+        own.name
+    );
+    Finding::warning("certificate", what, RENEWAL_FIX)
 }
 
-/// What lies in the state directory of a node that belongs to no mesh, or does not any more.
+/// Reports a state directory that has never joined a mesh or, if `has_key` is set, has lost the membership
+/// files in `missing`.
 pub fn no_member(dir: &str, missing: &[&str], has_key: bool) -> Finding {
     if has_key {
-        let what = format!("{dir} lacks {}: the node has lost its mesh", missing.join(" and "));
-        return Finding::error("member", what, JOIN_AGAIN);
+        let what = format!("{dir} lacks {}: the node has lost its mesh membership", missing.join(" and "));
+        return Finding::error("member", what, REJOIN_FIX);
     }
-    let fix = "found a mesh with `orbweave init NAME`, or join one: orbweave join TICKET -d";
+    let fix = "create a mesh with `orbweave init NAME`, or join one: orbweave join TICKET -d";
     Finding::error("member", format!("{dir} belongs to no mesh"), fix)
 }
 
@@ -78,7 +86,7 @@ mod tests {
 
     const DAY: u64 = 86_400_000;
 
-    fn own() -> Certificate {
+    fn own_certificate() -> Certificate {
         Certificate {
             mesh: MeshId([1; 32]),
             node: NodeId([2; 32]),
@@ -91,21 +99,21 @@ mod tests {
     }
 
     #[test]
-    fn a_certificate_is_judged_by_its_time_and_its_node() {
-        let at = |day: u64| certificate(NodeId([2; 32]), &Ok(own()), Wall(day * DAY)).level;
+    fn certificate_is_checked_for_validity_period_and_node() {
+        let at = |day: u64| certificate(NodeId([2; 32]), &Ok(own_certificate()), Wall(day * DAY)).level;
         assert_eq!([10, 60, 74, 76].map(at), [Level::Ok, Level::Ok, Level::Ok, Level::Warning]);
-        let other = certificate(NodeId([9; 32]), &Ok(own()), Wall(DAY));
+        let other = certificate(NodeId([9; 32]), &Ok(own_certificate()), Wall(DAY));
         assert!(other.level == Level::Error && other.fix.unwrap().contains("orbweave join TICKET"));
-        let expired = Err(CertificateError::Expired { certificate: Box::new(own()) });
+        let expired = Err(CertificateError::Expired { certificate: Box::new(own_certificate()) });
         let found = certificate(NodeId([2; 32]), &expired, Wall(101 * DAY));
-        assert!(found.what.ends_with("has expired on 1970-04-11 00:00:00 UTC"), "{}", found.what);
+        assert!(found.what.ends_with("expired on 1970-04-11 00:00:00 UTC"), "{}", found.what);
         assert!(found.fix.unwrap().contains("admission.key"));
     }
 
     #[test]
-    fn a_lost_certificate_is_told_from_a_node_that_never_joined() {
+    fn lost_certificate_is_distinguished_from_a_node_that_never_joined() {
         let lost = no_member("/s", &["certificate"], true);
-        assert_eq!(lost.what, "/s lacks certificate: the node has lost its mesh");
+        assert_eq!(lost.what, "/s lacks certificate: the node has lost its mesh membership");
         assert!(no_member("/s", &["genesis", "certificate"], false).fix.unwrap().contains("orbweave init"));
         assert!(twin(Wall(0)).fix.unwrap().ends_with("orbweave join TICKET --new-key --name NAME -d"));
     }

@@ -1,7 +1,8 @@
-//! What keeps a node from taking part, judged from facts: small functions without a clock or a
-//! network, which the running node ([`driver`](crate::driver)) and `orbweave doctor` feed.
+//! Diagnostic checks that find out why a node cannot take part in the mesh. The checks are small functions
+//! that use no clock or network; the running node ([`driver`](crate::driver)) and `orbweave doctor` supply
+//! their inputs.
 //!
-//! A finding says what is so and where, and ends with the command that mends it.
+//! A finding describes a problem and its location, and ends with the command that fixes it.
 
 pub mod clock;
 pub mod disk;
@@ -17,32 +18,33 @@ pub mod providers;
 pub(crate) mod store_events;
 pub mod stores;
 
-use orbweave_api::finding::{Finding, Level, some_of};
+use orbweave_api::finding::{Finding, Level, format_names};
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-/// How a running node is started again with other flags: it keeps those that it had.
-pub(crate) fn restart_with(flags: &str) -> String {
+/// Returns the command that restarts a running node with additional flags. The node keeps its previous flags.
+pub(crate) fn restart_command(flags: &str) -> String {
     format!("orbweave down && orbweave up -d {flags}")
 }
 
-/// The worst first. That a matter is fine is not said beside what is wrong with it, nor anything twice.
+/// Sorts findings by descending severity. Removes duplicates, and `Ok` findings whose code also has a warning
+/// or error.
 pub fn sorted(mut findings: Vec<Finding>) -> Vec<Finding> {
-    let wrong = findings.iter().filter(|finding| finding.is_wrong());
-    let wrong: BTreeSet<String> = wrong.map(|finding| finding.code.clone()).collect();
-    let mut said = BTreeSet::new();
+    let problems = findings.iter().filter(|finding| finding.is_wrong());
+    let problems: BTreeSet<String> = problems.map(|finding| finding.code.clone()).collect();
+    let mut seen = BTreeSet::new();
     findings.retain(|finding| {
-        (finding.is_wrong() || !wrong.contains(&finding.code)) && said.insert(finding.what.clone())
+        (finding.is_wrong() || !problems.contains(&finding.code)) && seen.insert(finding.what.clone())
     });
     findings.sort_by_key(|finding| Reverse(finding.level));
     findings
 }
 
-/// The worst of what is wrong.
+/// Returns the most severe warning or error, if any.
 pub fn worst(findings: &[Finding]) -> Option<&Finding> {
-    let wrong = findings.iter().filter(|finding| finding.level > Level::Ok);
-    // Of several alike the first.
-    wrong.rev().max_by_key(|finding| finding.level)
+    let problems = findings.iter().filter(|finding| finding.level > Level::Ok);
+    // Among findings of equal severity, pick the first.
+    problems.rev().max_by_key(|finding| finding.level)
 }
 
 #[cfg(test)]
@@ -50,13 +52,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_worst_comes_first_and_nothing_is_said_twice() {
-        let wrong = |code: &str, what: &str| Finding::warning(code, what, "mend it");
+    fn findings_are_sorted_by_severity_and_deduplicated() {
+        let warning = |code: &str, what: &str| Finding::warning(code, what, "mend it");
         let found = vec![
             Finding::ok("disk", "has room"),
-            wrong("clock", "ahead"),
+            warning("clock", "ahead"),
             Finding::ok("clock", "right"),
-            wrong("disk", "takes no writes"),
+            warning("disk", "takes no writes"),
             Finding::error("store", "damaged", "delete it"),
             Finding::ok("memory", "enough"),
             Finding::ok("memory", "enough"),
@@ -70,9 +72,9 @@ mod tests {
     }
 
     #[test]
-    fn many_names_are_cut_short() {
+    fn long_name_lists_are_abbreviated() {
         let names = |n: usize| (0..n).map(|i| format!("n{i}")).collect::<Vec<_>>();
-        let said: Vec<String> = [1, 2, 3, 5].iter().map(|n| some_of(&names(*n))).collect();
-        assert_eq!(said, ["n0", "n0 and n1", "n0, n1 and n2", "n0, n1, n2 and 2 more"]);
+        let formatted: Vec<String> = [1, 2, 3, 5].iter().map(|n| format_names(&names(*n))).collect();
+        assert_eq!(formatted, ["n0", "n0 and n1", "n0, n1 and n2", "n0, n1, n2 and 2 more"]);
     }
 }

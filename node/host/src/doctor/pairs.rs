@@ -1,54 +1,55 @@
 //! Pairs of live members that cannot reach each other, found by comparing the links of several nodes.
 
-use super::{restart_with, some_of};
+use super::{format_names, restart_command};
 use minicbor::{Decode, Encode};
 use orbweave_api::finding::Finding;
 use orbweave_model::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Findings for at most this many causes.
+/// Maximum number of causes for which a finding is reported.
 const CAUSES_SHOWN: usize = 5;
 
 /// A node's response to a query for its links.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
 pub struct LinkList {
-    /// Whether it relays for other members.
+    /// Whether the node relays for other members.
     #[n(0)]
     pub relays: bool,
-    /// The peers to which it has a working path.
+    /// The peers to which the node has a working path.
     #[n(1)]
     pub linked: BTreeSet<NodeId>,
 }
 
 /// The links of this node and of the peers that it queried.
 #[derive(Debug, Clone, Default)]
-pub struct Survey {
+pub struct LinkSurvey {
     /// The members that should all be linked to each other: those of this zone that are always connected.
     pub members: BTreeSet<NodeId>,
-    /// The responses, and this node's own.
+    /// The link lists of the peers that responded and of this node.
     pub links: BTreeMap<NodeId, LinkList>,
-    /// Peers that do not know the query. They neither relay nor use relays.
+    /// Peers of an older version that do not support the query. They neither relay nor use relays.
     pub older: BTreeSet<NodeId>,
 }
 
 /// Why no member relays between two nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Cause {
-    /// This member reaches both, and runs with `--no-relay`.
+    /// The given member reaches both nodes, but runs with `--no-relay`.
     NoRelay(NodeId),
-    /// This one of the two runs an older version.
+    /// The given node of the pair runs an older version.
     OlderVersion(NodeId),
-    /// This member reaches both, and is willing to relay.
+    /// The given member reaches both nodes and has relaying enabled, so the cause is unknown.
     Unknown(NodeId),
 }
 
-impl Survey {
-    /// The pairs without a path of which a third node reaches both, the lower id first.
+impl LinkSurvey {
+    /// Returns the pairs of members that have no path to each other although a third node reaches both. The
+    /// lower ID of a pair comes first.
     pub fn unreachable_pairs(&self) -> BTreeMap<(NodeId, NodeId), Cause> {
         let mut pairs = BTreeMap::new();
-        for (a, of_a) in self.links.iter().filter(|(node, _)| self.members.contains(node)) {
-            for b in self.members.iter().filter(|b| *b != a && !of_a.linked.contains(b)) {
+        for (a, links_of_a) in self.links.iter().filter(|(node, _)| self.members.contains(node)) {
+            for b in self.members.iter().filter(|b| *b != a && !links_of_a.linked.contains(b)) {
                 let between =
                     self.links.iter().filter(|(_, list)| list.linked.contains(a) && list.linked.contains(b));
                 let Some((third, list)) = between.max_by_key(|(_, list)| list.relays) else { continue };
@@ -63,7 +64,8 @@ impl Survey {
         pairs
     }
 
-    /// If `me` misses members and has peers of an older version: those may reach them, and cannot report it.
+    /// Warns if some members are unreachable and `me` has peers of an older version. Those peers may reach
+    /// the members, but cannot report it.
     pub fn older_relays(&self, me: NodeId, name: impl Fn(NodeId) -> String) -> Option<Finding> {
         let is_linked = |node: &NodeId| self.links.values().any(|list| list.linked.contains(node));
         let missing = self.members.iter().filter(|node| **node != me && !is_linked(node));
@@ -72,8 +74,8 @@ impl Survey {
         let (_, first) = (missing.first()?, older.first()?);
         let what = format!(
             "there is no path to {}, and {} cannot relay because of an older version",
-            some_of(&missing),
-            some_of(&older)
+            format_names(&missing),
+            format_names(&older)
         );
         let fix = format!(
             "on {first}: if `orbweave nodes` lists them as alive, install this version and restart the node"
@@ -82,7 +84,7 @@ impl Survey {
     }
 }
 
-/// One finding for each cause.
+/// Returns one finding for each cause of unreachable pairs.
 pub fn findings(
     pairs: &BTreeMap<(NodeId, NodeId), Cause>,
     me: NodeId,
@@ -102,7 +104,7 @@ pub fn findings(
         let (why, fix) = match cause {
             Cause::NoRelay(third) => (
                 format!("{} reaches both but runs with --no-relay", name(third)),
-                enable_relay((third != me).then(|| name(third)).as_deref()),
+                enable_relay_fix((third != me).then(|| name(third)).as_deref()),
             ),
             Cause::OlderVersion(node) => (
                 format!("{} runs an older version that cannot use a relay", name(node)),
@@ -120,9 +122,9 @@ pub fn findings(
     by_cause.into_iter().filter_map(finding).take(CAUSES_SHOWN).collect()
 }
 
-/// How to make a member relay; this node if none is named.
-pub(super) fn enable_relay(member: Option<&str>) -> String {
-    let restart = restart_with("--forget no-relay");
+/// Returns the fix that enables relaying on `member`, or on this node if `member` is `None`.
+pub(super) fn enable_relay_fix(member: Option<&str>) -> String {
+    let restart = restart_command("--forget no-relay");
     member.map_or_else(|| restart.clone(), |member| format!("on {member}: {restart}"))
 }
 
@@ -138,43 +140,48 @@ mod tests {
         char::from(node.0[0]).to_string()
     }
 
-    /// Of the members a, b and c. Each response is a node, whether it relays, and its peers.
-    fn survey(responses: &[(char, bool, &str)], older: &str) -> Survey {
+    /// Builds a survey of the members a, b and c. Each response is a node, whether it relays, and its peers.
+    fn survey(responses: &[(char, bool, &str)], older: &str) -> LinkSurvey {
         let ids = |names: &str| names.chars().map(id).collect();
         let links = responses
             .iter()
             .map(|(node, relays, linked)| (id(*node), LinkList { relays: *relays, linked: ids(linked) }));
-        Survey { members: ids("abc"), links: links.collect(), older: ids(older) }
+        LinkSurvey { members: ids("abc"), links: links.collect(), older: ids(older) }
     }
 
-    fn found(survey: &Survey, me: char) -> Vec<Finding> {
+    fn findings_for(survey: &LinkSurvey, me: char) -> Vec<Finding> {
         findings(&survey.unreachable_pairs(), id(me), name)
     }
 
     #[test]
     fn a_fully_linked_mesh_and_a_dead_member_yield_no_pair() {
-        assert_eq!(found(&survey(&[('a', true, "bc"), ('b', false, "ac"), ('c', true, "ab")], ""), 'b'), []);
+        assert_eq!(
+            findings_for(&survey(&[('a', true, "bc"), ('b', false, "ac"), ('c', true, "ab")], ""), 'b'),
+            []
+        );
         let dead = survey(&[('a', true, "b"), ('b', false, "a")], "");
-        assert_eq!((found(&dead, 'b'), dead.older_relays(id('b'), name)), (Vec::new(), None));
+        assert_eq!((findings_for(&dead, 'b'), dead.older_relays(id('b'), name)), (Vec::new(), None));
     }
 
     #[test]
     fn the_third_node_and_the_two_ends_name_the_member_that_does_not_relay() {
         let chain = survey(&[('a', true, "b"), ('b', false, "ac"), ('c', true, "b")], "");
-        let [middle] = &found(&chain, 'b')[..] else { panic!("one finding") };
+        let [middle] = &findings_for(&chain, 'b')[..] else { panic!("one finding") };
         assert_eq!(
             middle.what,
             "a and c cannot reach each other: there is no direct path, and this node reaches both but runs with --no-relay"
         );
         assert_eq!(middle.fix.as_deref(), Some("orbweave down && orbweave up -d --forget no-relay"));
-        let [end] = &found(&chain, 'c')[..] else { panic!("one finding") };
+        let [end] = &findings_for(&chain, 'c')[..] else { panic!("one finding") };
         assert!(end.what.starts_with("this node and a ") && end.fix.as_ref().unwrap().starts_with("on b: "));
     }
 
     #[test]
     fn an_older_version_is_named_at_an_end_and_in_the_middle() {
         let at_end = survey(&[('a', true, "b"), ('b', true, "ac")], "c");
-        assert!(found(&at_end, 'b')[0].what.ends_with("c runs an older version that cannot use a relay"));
+        assert!(
+            findings_for(&at_end, 'b')[0].what.ends_with("c runs an older version that cannot use a relay")
+        );
         assert_eq!(at_end.older_relays(id('b'), name), None);
         let in_middle = survey(&[('a', true, "b")], "b").older_relays(id('a'), name).unwrap();
         assert_eq!(in_middle.what, "there is no path to c, and b cannot relay because of an older version");
@@ -184,6 +191,6 @@ mod tests {
     fn nodes_of_other_zones_and_satellites_need_no_link() {
         let mut chain = survey(&[('a', true, "b"), ('b', false, "ac"), ('c', true, "b")], "");
         chain.members.remove(&id('c'));
-        assert_eq!(found(&chain, 'b'), []);
+        assert_eq!(findings_for(&chain, 'b'), []);
     }
 }

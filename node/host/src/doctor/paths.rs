@@ -1,7 +1,7 @@
 //! Findings about this node's NAT, the paths of its links, its relay and its advertised addresses.
 
 use super::links::Sight;
-use super::{restart_with, some_of};
+use super::{format_names, restart_command};
 use orbweave_api::finding::Finding;
 use orbweave_api::paths::{Nat, NetworkView, PathKind, PathView, PeerPathView};
 use orbweave_input::address::is_private;
@@ -20,25 +20,31 @@ pub fn nat(network: &NetworkView) -> Option<Finding> {
     Some(Finding::ok("nat", format!("this node is behind NAT ({}); {consequence}", network.nat_text())))
 }
 
-/// Removes the failed attempts to reach this node that its NAT explains: opening a port on this machine would
-/// not help. An address from `--advertise` is expected to work. `own` are the published addresses.
+/// Removes the failed attempts to reach this node that its NAT explains, because opening a port on this
+/// machine would not help. An address from `--advertise` is expected to work. `own` contains the published
+/// addresses.
 pub fn without_nat_failures(
-    sights: &mut Vec<Sight>,
+    attempts: &mut Vec<Sight>,
     nat: Nat,
     own: &[SocketAddr],
     advertised: &[SocketAddr],
 ) -> Option<Finding> {
-    let is_translated = |sight: &Sight| match nat {
+    let is_translated = |attempt: &Sight| match nat {
         Nat::None => false,
         // Peers of an older version do not report addresses.
-        Nat::Unknown => own.iter().all(|address| address.ip() != sight.address.ip().to_canonical()),
+        Nat::Unknown => own.iter().all(|address| address.ip() != attempt.address.ip().to_canonical()),
         // Peers on the same LAN do not pass the NAT.
-        _ => !is_private(sight.address.ip()) || own.iter().all(|address| address.ip() != sight.address.ip()),
+        _ => {
+            !is_private(attempt.address.ip())
+                || own.iter().all(|address| address.ip() != attempt.address.ip())
+        }
     };
-    let is_explained = |sight: &mut Sight| {
-        !(sight.reach.udp && sight.reach.tcp) && is_translated(sight) && !advertised.contains(&sight.address)
+    let is_explained = |attempt: &mut Sight| {
+        !(attempt.reach.udp && attempt.reach.tcp)
+            && is_translated(attempt)
+            && !advertised.contains(&attempt.address)
     };
-    let explained: Vec<Sight> = sights.extract_if(.., is_explained).collect();
+    let explained: Vec<Sight> = attempts.extract_if(.., is_explained).collect();
     let first = explained.first()?;
     let transports = if first.reach.udp {
         "TCP "
@@ -47,34 +53,34 @@ pub fn without_nat_failures(
     } else {
         ""
     };
-    let peers: Vec<String> = explained.iter().map(|sight| sight.peer.clone()).collect();
+    let peers: Vec<String> = explained.iter().map(|attempt| attempt.peer.clone()).collect();
     let what = format!(
         "the NAT at {} admits no new {transports}connections from {}, which is normal; the links work",
         first.address.ip(),
-        some_of(&peers)
+        format_names(&peers)
     );
     Some(Finding::ok("nat", what))
 }
 
 /// Reports the links that are not direct, and live members without a path.
-pub fn indirect(peers: &[PeerPathView]) -> Vec<Finding> {
-    let of = |kind: PathKind| peers.iter().filter(move |peer| peer.path.kind == kind);
+pub fn indirect_paths(peers: &[PeerPathView]) -> Vec<Finding> {
+    let peers_with = |kind: PathKind| peers.iter().filter(move |peer| peer.path.kind == kind);
     let mut found = Vec::new();
-    let tcp: Vec<String> = of(PathKind::Tcp).map(|peer| peer.name.clone()).collect();
+    let tcp: Vec<String> = peers_with(PathKind::Tcp).map(|peer| peer.name.clone()).collect();
     if !tcp.is_empty() {
         // Not a warning: some sites never allow UDP, and health checks use the exit code of `doctor`.
         let what = format!(
             "UDP is blocked between this node and {}: the TCP fallback is in use, which is slower on lossy links",
-            some_of(&tcp)
+            format_names(&tcp)
         );
         found.push(Finding::ok("udp-blocked", what));
     }
-    let relayed = of(PathKind::Relayed).map(|peer| format!("{} {}", peer.name, peer.path.summary()));
+    let relayed = peers_with(PathKind::Relayed).map(|peer| format!("{} {}", peer.name, peer.path.summary()));
     let relayed: Vec<String> = relayed.collect();
     if !relayed.is_empty() {
         found.push(Finding::ok(
             "relayed",
-            format!("relayed, for lack of a direct path: {}", some_of(&relayed)),
+            format!("relayed, for lack of a direct path: {}", format_names(&relayed)),
         ));
     }
     if let Some(relay) = peers.iter().find_map(|peer| peer.path.refused_by.as_ref()) {
@@ -82,18 +88,18 @@ pub fn indirect(peers: &[PeerPathView]) -> Vec<Finding> {
         let names: Vec<String> = refused.map(|peer| peer.name.clone()).collect();
         let what = format!(
             "this node and {} cannot reach each other: there is no direct path, and {relay}, or a member beyond it, runs with --no-relay",
-            some_of(&names)
+            format_names(&names)
         );
         found.push(Finding::warning(
             "unreachable-pair",
             what,
-            super::pairs::enable_relay(Some(relay.as_str())),
+            super::pairs::enable_relay_fix(Some(relay.as_str())),
         ));
     }
     found
 }
 
-/// This node's relay dropped packets recently.
+/// Reports that this node's relay dropped packets recently.
 pub fn relay_drops(dropped_packets: u64, limit_bytes_per_s: u64) -> Finding {
     let what = format!(
         "this node's relay is dropping packets at its limit of {}/s for each peer ({dropped_packets} since the start)",
@@ -101,23 +107,25 @@ pub fn relay_drops(dropped_packets: u64, limit_bytes_per_s: u64) -> Finding {
     );
     let doubled_kib = limit_bytes_per_s.saturating_mul(2).div_ceil(1024);
     let doubled = orbweave_input::manifest::quantity::Memory(doubled_kib.saturating_mul(1024));
-    let fix = format!("if this link has the capacity: {}", restart_with(&format!("--relay-limit {doubled}")));
+    let fix =
+        format!("if this link has the capacity: {}", restart_command(&format!("--relay-limit {doubled}")));
     Finding::warning("relay-limit", what, fix)
 }
 
-/// A name from `--advertise` or `--peer`, which is `flag`, does not resolve. Without an error, its first
-/// lookup is still running.
+/// Reports that a name from `flag` (`--advertise` or `--peer`) does not resolve. `error` is `None` while the
+/// first lookup is still running.
 pub fn unresolved(flag: &str, name: &str, error: Option<&str>) -> Finding {
     let error = error.unwrap_or("the name server has not responded yet");
     let what = format!("{name}, from --{flag}, does not resolve: {error}");
     let fix = format!(
         "correct the DNS record, which is retried automatically, or: {}",
-        restart_with(&format!("--forget {flag}"))
+        restart_command(&format!("--forget {flag}"))
     );
     Finding::warning("dns", what, fix)
 }
 
-/// A name from `--peer` did not resolve, but the link works. The name is not looked up again meanwhile.
+/// Reports that a name from `--peer` did not resolve, although the link works. The name is not looked up
+/// again while the link is up.
 pub fn unresolved_but_linked(name: &str) -> Finding {
     Finding::ok(
         "dns",
@@ -125,9 +133,10 @@ pub fn unresolved_but_linked(name: &str) -> Finding {
     )
 }
 
-/// Peers see this node at a public IP address, and none of them at the advertised one of the same family.
-/// A note, because a load balancer or a separate gateway for outgoing traffic has the same effect.
-pub fn advertised_elsewhere(advertised: &[SocketAddr], observed: &[SocketAddr]) -> Option<Finding> {
+/// Reports that peers observe this node at a public IP address, and that none observes the advertised address
+/// of the same family. This is only a note, because a load balancer or a separate gateway for outgoing
+/// traffic has the same effect.
+pub fn advertised_ip_mismatch(advertised: &[SocketAddr], observed: &[SocketAddr]) -> Option<Finding> {
     let public = |addresses: &[SocketAddr], is_ipv4: bool| -> Vec<IpAddr> {
         let ips = addresses.iter().map(|address| address.ip().to_canonical());
         ips.filter(|ip| !is_private(*ip) && ip.is_ipv4() == is_ipv4).collect()
@@ -143,12 +152,13 @@ pub fn advertised_elsewhere(advertised: &[SocketAddr], observed: &[SocketAddr]) 
     })
 }
 
-/// Whether loss of UDP packets can explain a missing response on this path. Other findings cover the rest.
+/// Returns whether loss of UDP packets can explain a missing response on this path. Other findings cover the
+/// other kinds of path.
 pub fn may_lose_udp(path: Option<&PathView>) -> bool {
     path.is_some_and(|path| matches!(path.kind, PathKind::Direct | PathKind::Relayed))
 }
 
-/// The result of `--port-mapping`: the router's addresses for UDP and TCP, or the error.
+/// Reports the result of `--port-mapping`: the router's addresses for UDP and TCP, or the error.
 pub fn port_mapping(
     result: Result<(Option<SocketAddr>, Option<SocketAddr>), &str>,
     mesh_port: u16,
@@ -156,7 +166,7 @@ pub fn port_mapping(
     let fix = format!(
         "enable UPnP or NAT-PMP on the router, or forward port {mesh_port} (UDP and TCP) manually; relays also \
          work without a mapping: {}",
-        restart_with("--forget port-mapping")
+        restart_command("--forget port-mapping")
     );
     let warning = |what: String| Finding::warning("port-mapping", what, fix);
     match result {
@@ -167,7 +177,7 @@ pub fn port_mapping(
                 format!("the router mapped {udp}, a private address: there is another NAT in front of it");
             let fix = format!(
                 "the mapping helps only within that network; to remove it: {}",
-                restart_with("--forget port-mapping")
+                restart_command("--forget port-mapping")
             );
             Finding::warning("port-mapping", what, fix)
         }
@@ -186,7 +196,7 @@ mod tests {
     use orbweave_model::NodeId;
     use orbweave_net::Reach;
 
-    fn at(text: &str) -> SocketAddr {
+    fn address_of(text: &str) -> SocketAddr {
         text.parse().unwrap()
     }
 
@@ -197,8 +207,11 @@ mod tests {
 
     #[test]
     fn a_nat_is_named_and_is_not_a_problem() {
-        let network =
-            |nat| NetworkView { nat, observed: vec![at("203.0.113.2:4000")], ..NetworkView::default() };
+        let network = |nat| NetworkView {
+            nat,
+            observed: vec![address_of("203.0.113.2:4000")],
+            ..NetworkView::default()
+        };
         assert_eq!((nat(&network(Nat::None)), nat(&network(Nat::Unknown))), (None, None));
         for (kind, text) in [(Nat::Consistent, "at 203.0.113.2:4000"), (Nat::Symmetric, "symmetric")] {
             let found = nat(&network(kind)).unwrap();
@@ -208,7 +221,7 @@ mod tests {
 
     #[test]
     fn only_failures_that_a_nat_explains_are_excused() {
-        let (public, lan) = (at("203.0.113.2:8081"), at("192.168.1.20:8081"));
+        let (public, lan) = (address_of("203.0.113.2:8081"), address_of("192.168.1.20:8081"));
         let is_excused = |address, nat, own: &[SocketAddr], advertised: &[SocketAddr]| {
             let mut sights = vec![Sight { peer: "a".to_owned(), address, reach: Reach::default() }];
             let note = without_nat_failures(&mut sights, nat, own, advertised);
@@ -224,8 +237,8 @@ mod tests {
 
     #[test]
     fn a_working_tcp_fallback_is_a_note() {
-        assert_eq!(indirect(&[peer("a", PathKind::Direct)]), []);
-        let [note] = &indirect(&[peer("c", PathKind::Tcp)])[..] else { panic!("one finding") };
+        assert_eq!(indirect_paths(&[peer("a", PathKind::Direct)]), []);
+        let [note] = &indirect_paths(&[peer("c", PathKind::Tcp)])[..] else { panic!("one finding") };
         assert!(note.level == Level::Ok && note.what.starts_with("UDP is blocked"), "{note:?}");
     }
 
@@ -237,19 +250,25 @@ mod tests {
 
     #[test]
     fn an_advertised_ip_is_compared_with_observed_public_ones_of_its_family() {
-        let (given, other) = (at("192.0.2.1:8081"), at("203.0.113.2:4000"));
-        let note = advertised_elsewhere(&[given], &[other]).unwrap();
+        let (given, other) = (address_of("192.0.2.1:8081"), address_of("203.0.113.2:4000"));
+        let note = advertised_ip_mismatch(&[given], &[other]).unwrap();
         assert!(note.what.contains("advertises 192.0.2.1, but peers see it at 203.0.113.2"), "{note:?}");
-        assert_eq!(advertised_elsewhere(&[given], &[other, at("192.0.2.1:4000")]), None);
-        assert_eq!(advertised_elsewhere(&[given], &[at("10.0.0.1:8081"), at("[2001:db8::1]:8081")]), None);
-        assert_eq!(advertised_elsewhere(&[at("10.0.0.1:8081")], &[other]), None);
+        assert_eq!(advertised_ip_mismatch(&[given], &[other, address_of("192.0.2.1:4000")]), None);
+        assert_eq!(
+            advertised_ip_mismatch(
+                &[given],
+                &[address_of("10.0.0.1:8081"), address_of("[2001:db8::1]:8081")]
+            ),
+            None
+        );
+        assert_eq!(advertised_ip_mismatch(&[address_of("10.0.0.1:8081")], &[other]), None);
     }
 
     #[test]
     fn a_relayed_link_is_healthy_and_a_refused_one_names_the_relay() {
         let (mut relayed, mut refused) = (peer("c", PathKind::Relayed), peer("d", PathKind::None));
         (relayed.path.via_name, refused.path.refused_by) = (Some("a".to_owned()), Some("b".to_owned()));
-        let [note, warning] = &indirect(&[relayed, refused])[..] else { panic!("two findings") };
+        let [note, warning] = &indirect_paths(&[relayed, refused])[..] else { panic!("two findings") };
         assert!(!note.is_wrong() && note.what.ends_with("c via a"), "{note:?}");
         assert!(warning.what.starts_with("this node and d") && warning.what.contains("and b, or a member"));
         assert!(warning.fix.as_ref().unwrap().starts_with("on b: "), "{warning:?}");
@@ -257,7 +276,7 @@ mod tests {
 
     #[test]
     fn a_port_mapping_is_healthy_only_with_a_public_udp_address() {
-        let (public, private) = (Some(at("203.0.113.2:8081")), Some(at("100.64.0.2:8081")));
+        let (public, private) = (Some(address_of("203.0.113.2:8081")), Some(address_of("100.64.0.2:8081")));
         assert!(!port_mapping(Ok((public, None)), 8081).is_wrong());
         for result in [Ok((None, public)), Ok((private, private)), Err("no gateway")] {
             assert!(port_mapping(result, 8081).is_wrong(), "{result:?}");

@@ -1,6 +1,6 @@
 //! Findings and events about external providers that fail.
 
-use super::some_of;
+use super::format_names;
 use orbweave_api::finding::Finding;
 use orbweave_api::uses::OutageView;
 use orbweave_input::words;
@@ -9,37 +9,37 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 pub const CODE: &str = "provider-failing";
-/// A provider that fails again and again is reported at most so often.
-const REPORTED_EVERY: Duration = Duration::from_secs(60);
+/// Minimum interval between reports of a provider that fails repeatedly.
+const REPORT_INTERVAL: Duration = Duration::from_secs(60);
 
-type Provider = (WorkloadName, String);
+type ProviderKey = (WorkloadName, String);
 
-fn provider(outage: &OutageView) -> Provider {
+fn provider_key(outage: &OutageView) -> ProviderKey {
     (outage.workload.clone(), outage.name.clone())
 }
 
-pub fn summary(OutageView { workload, name, provider, node, since_ms, reason }: &OutageView) -> String {
+pub fn format_outage(OutageView { workload, name, provider, node, since_ms, reason }: &OutageView) -> String {
     let since = words::moment(*since_ms);
     format!("{name} of {workload} ({provider}) has been failing on {node} since {since} UTC: {reason}")
 }
 
-pub fn recovery(OutageView { workload, name, provider, node, .. }: &OutageView) -> String {
+pub fn format_recovery(OutageView { workload, name, provider, node, .. }: &OutageView) -> String {
     format!("{name} of {workload} ({provider}) no longer fails on {node}")
 }
 
-/// One finding for each provider, however many nodes it fails on.
+/// Returns one finding for each failing provider, regardless of the number of nodes on which it fails.
 pub fn findings(mut outages: Vec<OutageView>) -> Vec<Finding> {
-    outages.sort_by_key(|outage| (provider(outage), outage.since_ms));
+    outages.sort_by_key(|outage| (provider_key(outage), outage.since_ms));
     let finding = |all: &[OutageView]| {
         let nodes: Vec<String> = all.iter().map(|outage| outage.node.clone()).collect();
-        let first = OutageView { node: some_of(&nodes), ..all.first()?.clone() };
+        let first = OutageView { node: format_names(&nodes), ..all.first()?.clone() };
         let fix = format!(
             "check the server and its login; or change the provider: orbweave provider set {} {}=ADDRESS --secret NAME",
             first.workload, first.name
         );
-        Some(Finding::error(CODE, summary(&first), fix))
+        Some(Finding::error(CODE, format_outage(&first), fix))
     };
-    outages.chunk_by(|one, other| provider(one) == provider(other)).filter_map(finding).collect()
+    outages.chunk_by(|one, other| provider_key(one) == provider_key(other)).filter_map(finding).collect()
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -51,20 +51,21 @@ pub enum Change {
 /// Derives events from successive lists of outages.
 #[derive(Debug, Default)]
 pub struct Tracker {
-    /// When a start was last reported, and the outage if its end has not been.
-    reported: BTreeMap<Provider, (Duration, Option<OutageView>)>,
+    /// For each provider, the uptime at which the start of an outage was last reported, and that outage until
+    /// its end is reported.
+    reported: BTreeMap<ProviderKey, (Duration, Option<OutageView>)>,
 }
 
 impl Tracker {
     pub fn update(&mut self, outages: Vec<OutageView>, uptime: Duration) -> Vec<Change> {
         let mut changes = Vec::new();
         for (known, (_, open)) in &mut self.reported {
-            let is_over = outages.iter().all(|outage| provider(outage) != *known);
-            changes.extend(open.take_if(|_| is_over).map(Change::Ended));
+            let has_ended = outages.iter().all(|outage| provider_key(outage) != *known);
+            changes.extend(open.take_if(|_| has_ended).map(Change::Ended));
         }
-        self.reported.retain(|_, (at, open)| open.is_some() || uptime < *at + REPORTED_EVERY);
+        self.reported.retain(|_, (at, open)| open.is_some() || uptime < *at + REPORT_INTERVAL);
         for outage in outages {
-            self.reported.entry(provider(&outage)).or_insert_with(|| {
+            self.reported.entry(provider_key(&outage)).or_insert_with(|| {
                 changes.push(Change::Started(outage.clone()));
                 (uptime, Some(outage))
             });

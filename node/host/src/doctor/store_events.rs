@@ -1,10 +1,10 @@
 //! Derives events about replicated data by comparing successive reports.
 //!
-//! The kinds of event are a released enum, so these reuse three: `trouble` for a problem, `handed-over` for
-//! the start and the end of a change of voters, and `member-up` when voters return.
+//! The event kinds are a released enum, so this module reuses three of them: `trouble` for a problem,
+//! `handed-over` for the start and the end of a change of voters, and `member-up` when voters return.
 
-use super::some_of;
-use super::stores::{self, subject};
+use super::format_names;
+use super::stores::{self, describe_data};
 use orbweave_api::event::{Event, EventKind};
 use orbweave_api::finding::Finding;
 use orbweave_api::voters::advice::names;
@@ -13,29 +13,30 @@ use orbweave_model::{NodeId, WorkloadName};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// After a start, voters count as unreachable until they have been heard.
-const STARTUP: Duration = Duration::from_secs(10);
-/// A health must last this long to be reported.
+/// Period after startup in which health is not reported, because voters count as unreachable until they are
+/// first seen.
+const STARTUP_GRACE_PERIOD: Duration = Duration::from_secs(10);
+/// Minimum time for which a health state must last to be reported.
 const STABLE_FOR: Duration = Duration::from_secs(2);
-/// A store that was reported as nearly full is reported again only after it has dropped below this.
+/// Fill level below which a store must drop before it is reported as nearly full again.
 const REARM_PERCENT: u64 = NEARLY_FULL_PERCENT - 5;
 
 /// The reported state of all groups.
 #[derive(Debug, Default)]
 pub struct Tracker {
-    groups: BTreeMap<WorkloadName, Reported>,
+    groups: BTreeMap<WorkloadName, ReportedState>,
 }
 
 #[derive(Debug)]
-struct Reported {
+struct ReportedState {
     health: Health,
-    /// The latest health, and the uptime at which it began.
+    /// The latest health state, and the uptime at which it started.
     observed: (Health, Duration),
     /// The voters after the last completed change.
     voters: BTreeSet<NodeId>,
     /// The target of the change in progress.
     target: Option<BTreeSet<NodeId>>,
-    /// The voters have changed since the health was reported.
+    /// Whether the voters have changed since the health was last reported.
     has_moved: bool,
     lost_objects: u64,
     has_old_voter: bool,
@@ -46,24 +47,25 @@ struct Reported {
 /// An event without its time and origin.
 type Change = (EventKind, String, Option<String>);
 
-fn ids(voters: &[VoterView]) -> BTreeSet<NodeId> {
+fn voter_ids(voters: &[VoterView]) -> BTreeSet<NodeId> {
     voters.iter().map(|voter| voter.id).collect()
 }
 
-fn trouble(finding: Finding) -> Change {
+fn trouble_event(finding: Finding) -> Change {
     (EventKind::Trouble, finding.what, finding.fix)
 }
 
 impl Tracker {
-    /// The events since the previous call.
+    /// Returns the events that have occurred since the previous call.
     pub fn update(&mut self, groups: &[GroupView], node: NodeId, at_ms: u64, uptime: Duration) -> Vec<Event> {
         let mut previous = std::mem::take(&mut self.groups);
         let mut events = Vec::new();
         for group in groups {
             let mut reported =
-                previous.remove(&group.workload).unwrap_or_else(|| Reported::new(group, uptime));
-            let changes = reported.voters(group).into_iter().chain(reported.health(group, uptime));
-            events.extend(changes.chain(reported.contents(group)).map(|(kind, text, cause)| Event {
+                previous.remove(&group.workload).unwrap_or_else(|| ReportedState::new(group, uptime));
+            let changes =
+                reported.update_voters(group).into_iter().chain(reported.update_health(group, uptime));
+            events.extend(changes.chain(reported.update_contents(group)).map(|(kind, text, cause)| Event {
                 workload: Some(group.workload.clone()),
                 cause,
                 ..Event::new(at_ms, node, kind, text)
@@ -74,12 +76,12 @@ impl Tracker {
     }
 }
 
-impl Reported {
+impl ReportedState {
     fn new(group: &GroupView, uptime: Duration) -> Self {
         Self {
             health: Health::Healthy,
             observed: (group.health, uptime),
-            voters: ids(&group.voters),
+            voters: voter_ids(&group.voters),
             target: None,
             has_moved: false,
             lost_objects: 0,
@@ -88,22 +90,22 @@ impl Reported {
         }
     }
 
-    fn voters(&mut self, group: &GroupView) -> Option<Change> {
-        let all = |voters: &[VoterView]| some_of(&names(voters, |_| true));
+    fn update_voters(&mut self, group: &GroupView) -> Option<Change> {
+        let format_voters = |voters: &[VoterView]| format_names(&names(voters, |_| true));
         let text = if let Some(change) = &group.change {
-            let target = ids(&change.to);
+            let target = voter_ids(&change.to);
             if self.target.replace(target.clone()) == Some(target) {
                 return None;
             }
-            format!("{} is moving to {}", subject(group), all(&change.to))
+            format!("{} is moving to {}", describe_data(group), format_voters(&change.to))
         } else {
             // A small store can move between two reports.
-            let (was_moving, voters) = (self.target.take().is_some(), ids(&group.voters));
+            let (was_moving, voters) = (self.target.take().is_some(), voter_ids(&group.voters));
             if voters != self.voters {
                 (self.voters, self.has_moved) = (voters, true);
-                format!("{} has moved to {}", subject(group), all(&group.voters))
+                format!("{} has moved to {}", describe_data(group), format_voters(&group.voters))
             } else if was_moving {
-                format!("{} stays on {}", subject(group), all(&group.voters))
+                format!("{} stays on {}", describe_data(group), format_voters(&group.voters))
             } else {
                 return None;
             }
@@ -111,11 +113,11 @@ impl Reported {
         Some((EventKind::HandedOver, text, None))
     }
 
-    fn health(&mut self, group: &GroupView, uptime: Duration) -> Option<Change> {
+    fn update_health(&mut self, group: &GroupView, uptime: Duration) -> Option<Change> {
         if self.observed.0 != group.health {
             self.observed = (group.health, uptime);
         }
-        if uptime < STARTUP || uptime < self.observed.1 + STABLE_FOR {
+        if uptime < STARTUP_GRACE_PERIOD || uptime < self.observed.1 + STABLE_FOR {
             return None;
         }
         let has_moved = std::mem::take(&mut self.has_moved);
@@ -123,13 +125,13 @@ impl Reported {
             return None;
         }
         if group.health != Health::Healthy {
-            return stores::copies(group).map(trouble);
+            return stores::check_copies(group).map(trouble_event);
         }
         let kind = if has_moved { EventKind::HandedOver } else { EventKind::MemberUp };
-        Some((kind, format!("{} has all {} copies", subject(group), group.copies), None))
+        Some((kind, format!("{} has all {} copies", describe_data(group), group.copies), None))
     }
 
-    fn contents(&mut self, group: &GroupView) -> Vec<Change> {
+    fn update_contents(&mut self, group: &GroupView) -> Vec<Change> {
         let mut found = Vec::new();
         if std::mem::replace(&mut self.lost_objects, group.lost_objects) < group.lost_objects {
             found.extend(stores::lost_objects(group));
@@ -148,7 +150,7 @@ impl Reported {
                 self.full.insert(key);
             }
         }
-        found.into_iter().map(trouble).collect()
+        found.into_iter().map(trouble_event).collect()
     }
 }
 

@@ -1,30 +1,32 @@
 //! Findings about replicated data: missing copies, lost quorums, lost objects and full stores.
 
-use super::some_of;
+use super::format_names;
 use orbweave_api::finding::{Finding, Level};
 use orbweave_api::voters::advice::{advice, names, upgrade};
 use orbweave_api::voters::{GroupKind, GroupView, Health, Obstacle, UsageView, VoterState};
 use orbweave_input::words::bytes;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The code of too few copies on a mesh that is too small for more. It does not make `doctor` fail.
+/// Finding code for data with too few copies because the mesh has too few nodes. It does not make `doctor`
+/// fail.
 pub const SINGLE_COPY: &str = "store-single-copy";
-/// The prefix of all codes here.
+/// Prefix of all finding codes in this module.
 pub const CODE_PREFIX: &str = "store-";
 
-/// Findings of one code that are listed one by one. One dead node can affect every store.
+/// Maximum number of findings with the same code that are listed individually. One dead node can affect every
+/// store.
 const LISTED_MAX: usize = 5;
 
-/// The findings about all groups, limited in number.
+/// Returns a limited number of findings about all voter groups.
 pub fn findings(groups: &[GroupView]) -> Vec<Finding> {
     let mut by_code = BTreeMap::<String, Vec<Finding>>::new();
     for finding in groups.iter().flat_map(|group| problems(group).into_iter().chain(progress(group))) {
         by_code.entry(finding.code.clone()).or_default().push(finding);
     }
     let mut found = Vec::new();
-    for mut alike in by_code.into_values() {
-        let rest = alike.split_off(alike.len().min(LISTED_MAX));
-        found.extend(alike);
+    for mut same_code in by_code.into_values() {
+        let rest = same_code.split_off(same_code.len().min(LISTED_MAX));
+        found.extend(same_code);
         found.extend(rest.first().map(|first| Finding {
             what: format!("the same applies to the data of {} more ({})", rest.len(), first.code),
             fix: first.is_wrong().then(|| "see `orbweave store ls`".to_owned()),
@@ -38,17 +40,18 @@ pub fn findings(groups: &[GroupView]) -> Vec<Finding> {
     found
 }
 
-/// The problems of one group, the worst first.
+/// Returns the problems of one voter group, the most severe first.
 pub fn problems(group: &GroupView) -> Vec<Finding> {
     let full = group.stores.iter().filter(|store| store.is_nearly_full() && !group.deleted);
     let full = full.map(|store| nearly_full(group, store));
-    let mut found: Vec<Finding> = copies(group).into_iter().chain(lost_objects(group)).chain(full).collect();
+    let mut found: Vec<Finding> =
+        check_copies(group).into_iter().chain(lost_objects(group)).chain(full).collect();
     found.sort_by_key(|finding| std::cmp::Reverse(finding.level));
     found
 }
 
-/// The group's data as the subject of a sentence.
-pub fn subject(group: &GroupView) -> String {
+/// Describes the group's data, for use as the subject of a sentence.
+pub fn describe_data(group: &GroupView) -> String {
     match group.kind {
         _ if group.deleted => format!("the kept data of {}", group.name),
         GroupKind::Stores => format!("the data of {}", group.name),
@@ -57,9 +60,9 @@ pub fn subject(group: &GroupView) -> String {
     }
 }
 
-/// A missing copy, a lost quorum, or a copy that stays on a drained node.
-pub(crate) fn copies(group: &GroupView) -> Option<Finding> {
-    let (subject, copies, wanted) = (subject(group), group.copies, group.wanted);
+/// Reports a missing copy, a lost quorum, or a copy that remains on a drained node.
+pub(crate) fn check_copies(group: &GroupView) -> Option<Finding> {
+    let (subject, copies, wanted) = (describe_data(group), group.copies, group.wanted);
     let missing = group.voters.iter().filter(|voter| voter.state != VoterState::Ready);
     let missing: Vec<String> =
         missing.map(|voter| format!("{} is {}", voter.name, voter.state_text())).collect();
@@ -67,14 +70,14 @@ pub(crate) fn copies(group: &GroupView) -> Option<Finding> {
     let (why, fix) = match (&group.change, group.obstacle) {
         (_, Some(obstacle)) => (format!(", and {obstacle}"), advice(group, obstacle)),
         (Some(change), None) => {
-            (format!(", and a change of voters is at {} %", change.percent()), wait(group))
+            (format!(", and a change of voters is at {} %", change.percent()), wait_advice(group))
         }
         // Otherwise the set would be growing, or have an obstacle.
         (None, None) if group.health == Health::Unreplicated => (
             ", as chosen with `voters --to`".to_owned(),
             format!("for three copies: orbweave voters {} --replace", group.name),
         ),
-        (None, None) => (String::new(), wait(group)),
+        (None, None) => (String::new(), wait_advice(group)),
     };
     match group.health {
         Health::Unavailable => {
@@ -84,7 +87,7 @@ pub(crate) fn copies(group: &GroupView) -> Option<Finding> {
             );
             let is_copying = group.voters.iter().filter(|voter| voter.state == VoterState::Copying).count();
             let is_temporary = copies + is_copying > group.voters.len() / 2;
-            let fix = if is_temporary { wait(group) } else { advice(group, Obstacle::NoQuorum) };
+            let fix = if is_temporary { wait_advice(group) } else { advice(group, Obstacle::NoQuorum) };
             Some(Finding::error("store-quorum", what, fix))
         }
         Health::Degraded => {
@@ -92,7 +95,7 @@ pub(crate) fn copies(group: &GroupView) -> Option<Finding> {
             Some(Finding::warning("store-degraded", what, fix))
         }
         Health::Unreplicated => {
-            let on = some_of(&names(&group.voters, |_| true));
+            let on = format_names(&names(&group.voters, |_| true));
             let count = if copies == 1 { "a single copy".to_owned() } else { format!("{copies} copies") };
             let is_expected = group.obstacle == Some(Obstacle::NoSpareNode) || copies >= wanted;
             let code = if is_expected { SINGLE_COPY } else { "store-unreplicated" };
@@ -112,7 +115,7 @@ pub(crate) fn copies(group: &GroupView) -> Option<Finding> {
                 _ if drained.is_empty() => None,
                 _ => {
                     let what =
-                        format!("{subject} still has a copy on the drained {}{why}", some_of(&drained));
+                        format!("{subject} still has a copy on the drained {}{why}", format_names(&drained));
                     Some(Finding::warning("store-drained", what, fix))
                 }
             }
@@ -120,22 +123,23 @@ pub(crate) fn copies(group: &GroupView) -> Option<Finding> {
     }
 }
 
-fn wait(group: &GroupView) -> String {
+fn wait_advice(group: &GroupView) -> String {
     format!("wait for the mesh to finish copying: `orbweave voters {}` shows the progress", group.name)
 }
 
-/// A change of voters that is no problem in itself.
+/// Reports the progress of a change of voters in a healthy group.
 fn progress(group: &GroupView) -> Option<Finding> {
     let change = group.change.as_ref().filter(|_| group.health == Health::Healthy)?;
-    let to = some_of(&names(&change.to, |_| true));
+    let to = format_names(&names(&change.to, |_| true));
     Some(Finding::ok(
         "store-change",
-        format!("{} is moving to {to}: {} % copied", subject(group), change.percent()),
+        format!("{} is moving to {to}: {} % copied", describe_data(group), change.percent()),
     ))
 }
 
 pub(crate) fn lost_objects(group: &GroupView) -> Option<Finding> {
-    let what = format!("{} lists {} object(s) whose bytes no voter has", subject(group), group.lost_objects);
+    let what =
+        format!("{} lists {} object(s) whose bytes no voter has", describe_data(group), group.lost_objects);
     let fix = "write them again or delete them, or restore them from an export with `orbweave store import`";
     (group.lost_objects > 0).then(|| Finding::error("store-lost-objects", what, fix))
 }
@@ -157,7 +161,7 @@ pub(crate) fn nearly_full(group: &GroupView, store: &UsageView) -> Finding {
     Finding::warning("store-full", what, fix)
 }
 
-/// Voters whose release cannot take part in automatic replacement.
+/// Reports voters whose release is too old to take part in automatic replacement.
 pub fn old_voters(groups: &[GroupView]) -> Option<Finding> {
     let nodes: BTreeSet<String> =
         groups.iter().flat_map(|group| names(&group.voters, |v| v.too_old)).collect();
@@ -166,8 +170,8 @@ pub fn old_voters(groups: &[GroupView]) -> Option<Finding> {
     let affected: Vec<String> = affected.map(|group| group.name.clone()).collect();
     let what = format!(
         "the release on {} is too old for the automatic replacement of the voters of {}",
-        some_of(&nodes),
-        some_of(&affected)
+        format_names(&nodes),
+        format_names(&affected)
     );
     (!nodes.is_empty()).then(|| Finding::warning("store-old-voter", what, upgrade(&nodes)))
 }
@@ -178,7 +182,7 @@ pub(crate) mod tests {
     use orbweave_api::voters::{ChangeView, VoterSet, VoterView};
     use orbweave_model::{Namespace, NodeId};
 
-    /// A voter for each letter. An upper-case letter is an unreachable one.
+    /// Creates a voter for each letter. An upper-case letter makes the voter unreachable.
     pub fn voters(letters: &str) -> Vec<VoterView> {
         let voter = |letter: u8| VoterView {
             id: NodeId([letter.to_ascii_lowercase(); 32]),
@@ -229,7 +233,7 @@ pub(crate) mod tests {
         }]
     }
 
-    fn only(group: GroupView) -> Finding {
+    fn single_finding(group: GroupView) -> Finding {
         let mut found = findings(&[group]);
         assert_eq!(found.len(), 1, "{found:?}");
         found.remove(0)
@@ -237,26 +241,29 @@ pub(crate) mod tests {
 
     #[test]
     fn recovery_is_advised_only_with_a_surviving_copy_and_no_quorum_in_sight() {
-        let lost = only(group("ABc", Health::Unavailable, Some(Obstacle::NoQuorum)));
+        let lost = single_finding(group("ABc", Health::Unavailable, Some(Obstacle::NoQuorum)));
         assert_eq!((lost.code.as_str(), lost.level), ("store-quorum", Level::Error));
         let fix = lost.fix.unwrap();
         assert!(
             fix.starts_with("start a and b again") && fix.ends_with("orbweave store recover ledger"),
             "{fix}"
         );
-        assert!(!only(group("ABC", Health::Unavailable, None)).fix.unwrap().contains("recover"));
+        assert!(!single_finding(group("ABC", Health::Unavailable, None)).fix.unwrap().contains("recover"));
         let mut catching_up = group("ABc", Health::Unavailable, None);
         catching_up.voters[0].state = VoterState::Copying;
-        assert!(only(catching_up).fix.unwrap().starts_with("wait"));
+        assert!(single_finding(catching_up).fix.unwrap().starts_with("wait"));
     }
 
     #[test]
     fn a_single_copy_is_expected_only_without_spare_nodes() {
-        let chosen = only(group("a", Health::Unreplicated, None));
+        let chosen = single_finding(group("a", Health::Unreplicated, None));
         assert!(chosen.fix.unwrap().ends_with("orbweave voters ledger --replace"));
-        assert_eq!(only(group("a", Health::Unreplicated, Some(Obstacle::NoSpareNode))).code, SINGLE_COPY);
         assert_eq!(
-            only(group("a", Health::Unreplicated, Some(Obstacle::HistoryFull))).code,
+            single_finding(group("a", Health::Unreplicated, Some(Obstacle::NoSpareNode))).code,
+            SINGLE_COPY
+        );
+        assert_eq!(
+            single_finding(group("a", Health::Unreplicated, Some(Obstacle::HistoryFull))).code,
             "store-unreplicated"
         );
     }
@@ -264,10 +271,14 @@ pub(crate) mod tests {
     #[test]
     fn a_healthy_group_reports_progress_fill_lost_objects_and_stuck_copies() {
         let healthy = group("abc", Health::Healthy, None);
-        assert!(!only(GroupView { stores: filled(899), ..healthy.clone() }).is_wrong());
-        assert!(only(GroupView { stores: filled(900), ..healthy.clone() }).what.contains("90 % full"));
-        assert!(!only(GroupView { stores: filled(900), deleted: true, ..healthy.clone() }).is_wrong());
-        assert_eq!(only(GroupView { lost_objects: 2, ..healthy.clone() }).level, Level::Error);
+        assert!(!single_finding(GroupView { stores: filled(899), ..healthy.clone() }).is_wrong());
+        assert!(
+            single_finding(GroupView { stores: filled(900), ..healthy.clone() }).what.contains("90 % full")
+        );
+        assert!(
+            !single_finding(GroupView { stores: filled(900), deleted: true, ..healthy.clone() }).is_wrong()
+        );
+        assert_eq!(single_finding(GroupView { lost_objects: 2, ..healthy.clone() }).level, Level::Error);
         let moving = findings(&[GroupView { change: Some(copying(&healthy, "abd", 40)), ..healthy.clone() }]);
         assert_eq!(
             moving[0],
@@ -275,9 +286,9 @@ pub(crate) mod tests {
         );
         let mut drained = GroupView { obstacle: Some(Obstacle::Maintenance), ..healthy };
         drained.voters[1].drained = true;
-        assert!(!only(drained.clone()).is_wrong());
+        assert!(!single_finding(drained.clone()).is_wrong());
         assert_eq!(
-            only(GroupView { obstacle: Some(Obstacle::NoSpareNode), ..drained }).code,
+            single_finding(GroupView { obstacle: Some(Obstacle::NoSpareNode), ..drained }).code,
             "store-drained"
         );
     }

@@ -1,4 +1,4 @@
-//! A running node behind the admin API.
+//! The implementation of the admin API's backend for a running node.
 
 use super::NodeHandle;
 use crate::admin::{routes, submission};
@@ -32,25 +32,26 @@ use std::time::Duration;
 use tokio::sync::broadcast;
 use tokio::time::timeout;
 
-/// Events that `describe` shows.
-const EVENTS_DESCRIBED: usize = 50;
-/// A disk that has not taken a command by then takes no others for a while.
-const WRITTEN_WITHIN: Duration = Duration::from_secs(10);
+/// Maximum number of events that `describe` shows.
+const DESCRIBE_EVENTS_MAX: usize = 50;
+/// Maximum time to wait for a command to be persisted. A disk that takes longer is likely to block other
+/// commands too.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Backend for NodeHandle {
     async fn status(&self) -> Status {
         let id = self.id();
-        let asked = self.ask(move |node| {
+        let query = self.ask(move |node| {
             (node.name(id), view::member_counts(node), node.record_count(), node.messages_given_up())
         });
-        let (name, members, records, given_up) = asked.await.unwrap_or_default();
+        let (name, members, records, abandoned) = query.await.unwrap_or_default();
         let mut findings = diagnostics::findings(&self.0.diagnostics).await;
         findings.retain(Finding::is_wrong);
         let conflicts = self.routes().conflicts().into_iter().map(RouteConflict::from).collect();
         let parts = &self.0;
         let mut counters = self.counters();
         counters.insert("records".to_owned(), records as u64);
-        counters.insert("messages.givenUp".to_owned(), given_up);
+        counters.insert("messages.givenUp".to_owned(), abandoned);
         Status {
             node: self.id(),
             name,
@@ -71,7 +72,7 @@ impl Backend for NodeHandle {
     }
 
     async fn findings(&self) -> Vec<Finding> {
-        diagnostics::examined(&self.0.diagnostics).await
+        diagnostics::run_all_checks(&self.0.diagnostics).await
     }
 
     async fn nodes(&self) -> Vec<NodeView> {
@@ -104,7 +105,7 @@ impl Backend for NodeHandle {
 
     async fn instances_everywhere(&self) -> Vec<InstanceView> {
         let mut instances = self.instances().await;
-        replicas::ask(&self.0.replicas, None, &mut instances).await;
+        replicas::query_holders(&self.0.replicas, None, &mut instances).await;
         instances
     }
 
@@ -113,7 +114,7 @@ impl Backend for NodeHandle {
     }
 
     async fn beyond(&self) -> Vec<ZoneContent> {
-        queries::zones::known(&self.0.zones)
+        queries::zones::cached_zones(&self.0.zones)
     }
 
     async fn links(&self) -> Vec<LinkView> {
@@ -155,15 +156,16 @@ impl Backend for NodeHandle {
             })
             .await??;
         described.functions = self.functions(workload);
-        replicas::complete(&self.0.replicas, &mut described.instances);
+        replicas::add_local_failures(&self.0.replicas, &mut described.instances);
         let events = self.events_that(|e| e.workload.as_ref() == Some(workload));
-        described.events = events.into_iter().rev().take(EVENTS_DESCRIBED).rev().collect();
+        described.events = events.into_iter().rev().take(DESCRIBE_EVENTS_MAX).rev().collect();
         Some(described)
     }
 
     async fn describe_everywhere(&self, workload: &WorkloadName) -> Option<Describe> {
         let mut described = self.describe(workload).await?;
-        let functions = replicas::ask(&self.0.replicas, Some(workload), &mut described.instances).await;
+        let functions =
+            replicas::query_holders(&self.0.replicas, Some(workload), &mut described.instances).await;
         if described.functions.is_empty() {
             described.functions = functions;
         }
@@ -189,7 +191,7 @@ impl Backend for NodeHandle {
     }
 
     async fn migration(&self, workload: &WorkloadName) -> Vec<MigrationView> {
-        migration::everywhere(&self.0.provider_queries, workload).await
+        migration::query_all_nodes(&self.0.provider_queries, workload).await
     }
 
     async fn secrets(&self) -> Vec<SecretView> {
@@ -197,13 +199,13 @@ impl Backend for NodeHandle {
     }
 
     async fn set_secret(&self, secret: SetSecret) -> Result<(), ApiError> {
-        written(secrets::set(&self.0.secrets, secret)).await
+        with_write_timeout(secrets::set(&self.0.secrets, secret)).await
     }
 
     async fn why(&self, workload: &WorkloadName, slot: u32) -> Option<Why> {
         let name = workload.clone();
         let mut why = self.ask(move |node| explain::why(node, &name, slot)).await??;
-        replicas::complete(&self.0.replicas, &mut why.claims);
+        replicas::add_local_failures(&self.0.replicas, &mut why.claims);
         Some(why)
     }
 
@@ -218,14 +220,14 @@ impl Backend for NodeHandle {
     }
 
     async fn submit(&self, record: Vec<u8>) -> Result<(), ApiError> {
-        // One at a time: of two that name one host, the second finds the first.
-        // But a job waits for its stewards, and names nothing that others could have.
+        // Serialize submissions, so that the second of two records with the same host sees the first. Jobs
+        // are exempt: a job waits for its coordinators, and names nothing that could conflict.
         if Record::peek_kind(&record) == Some(RecordKind::JOB) {
             return Ok(self.0.actor.submit(record).await?);
         }
-        let _turn = self.0.submitting.lock().await;
+        let _guard = self.0.submitting.lock().await;
         submission::check_submission(&self.0.actor, self.net(), &record).await?;
-        written(self.0.actor.submit(record).err_into()).await
+        with_write_timeout(self.0.actor.submit(record).err_into()).await
     }
 
     async fn jobs(&self, job: Option<&WorkloadName>) -> Vec<JobView> {
@@ -233,28 +235,28 @@ impl Backend for NodeHandle {
     }
 
     async fn job_ticket(&self, job: &WorkloadName) -> Option<Bytes> {
-        jobs::ticket(&self.0.jobs, job).await
+        jobs::newest_ticket(&self.0.jobs, job).await
     }
 
     async fn output_in_pieces(&self, job: &WorkloadName, lot: u32) -> Result<Pieces, ApiError> {
-        jobs::output(&self.0.jobs, job, lot).await
+        jobs::batch_output(&self.0.jobs, job, lot).await
     }
 
     async fn add_blob(&self, bytes: Bytes) -> Result<Hash, ApiError> {
         if bytes.len() as u64 > limit::COMPONENT_BYTES_MAX {
             return Err(ApiError::bad_request("the component is too large"));
         }
-        let folder = self.gate().large_files();
-        disk::room_for_upload(&folder, bytes.len() as u64)?;
+        let dir = self.gate().large_files();
+        disk::check_free_space_for_upload(&dir, bytes.len() as u64)?;
         self.net().add_blob(bytes).await.map_err(|e| ApiError::internal(e.to_string()))
     }
 
     async fn create_ticket(&self, uses: u32, ttl: Duration) -> Result<String, ApiError> {
         let (handle, addresses) = (self.clone(), network::ticket_addresses(&self.0.network).await);
-        let made = tokio::task::spawn_blocking(move || {
+        let created = tokio::task::spawn_blocking(move || {
             handle.gate().create_ticket(handle.id(), addresses, uses, ttl)
         });
-        made.await.map_err(|e| ApiError::internal(e.to_string()))?.map_err(ApiError::refused)
+        created.await.map_err(|e| ApiError::internal(e.to_string()))?.map_err(ApiError::refused)
     }
 
     async fn call(&self, request: CallRequest) -> Result<CallResponse, ApiError> {
@@ -267,7 +269,7 @@ impl Backend for NodeHandle {
     }
 
     fn log_entries(&self, workload: Option<&WorkloadName>) -> (Vec<LogEntry>, broadcast::Receiver<LogEntry>) {
-        self.0.logs.listen(workload)
+        self.0.logs.subscribe(workload)
     }
 
     fn events(&self) -> (Vec<Event>, broadcast::Receiver<Event>) {
@@ -275,7 +277,7 @@ impl Backend for NodeHandle {
     }
 
     async fn elsewhere(&self, what: Source, workload: &WorkloadName, follow: bool) -> Elsewhere {
-        logs::elsewhere(&self.0.log_queries, what, workload, follow).await
+        logs::query_remote_entries(&self.0.log_queries, what, workload, follow).await
     }
 
     async fn shutdown(&self) {
@@ -284,15 +286,17 @@ impl Backend for NodeHandle {
     }
 }
 
-/// Waits for the disk, but not for one that hangs.
-async fn written(write: impl Future<Output = Result<(), ApiError>>) -> Result<(), ApiError> {
-    timeout(WRITTEN_WITHIN, write).await.unwrap_or_else(|_| {
-        Err(ApiError::unavailable("the node's disk has not taken it yet; it counts once it does")
-            .fix("see `orbweave doctor` for the disk, then `orbweave get` for what counts"))
+/// Waits for a disk write, with a timeout in case the disk hangs.
+async fn with_write_timeout(write: impl Future<Output = Result<(), ApiError>>) -> Result<(), ApiError> {
+    timeout(WRITE_TIMEOUT, write).await.unwrap_or_else(|_| {
+        Err(ApiError::unavailable(
+            "the node has not yet written the change to its disk; it takes effect once it is written",
+        )
+        .fix("check the disk with `orbweave doctor`, then see `orbweave get` for the current state"))
     })
 }
 
-/// Resident memory of this process.
+/// Returns the resident memory of this process in bytes.
 fn resident_bytes() -> u64 {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let kib = status.lines().find_map(|line| line.strip_prefix("VmRSS:")?.trim().strip_suffix("kB"));

@@ -1,4 +1,4 @@
-//! What the rest of the program holds of a running node.
+//! The handle through which the rest of the program accesses a running node.
 
 use super::parts::NodeParts;
 use crate::inbox::Inbox;
@@ -20,157 +20,154 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use tokio::sync::watch;
 
-/// A running node. Clones are the same node.
+/// A handle to a running node. Clones refer to the same node.
 #[derive(Clone)]
 pub struct NodeHandle(pub(super) Arc<NodeParts>);
 
 impl NodeHandle {
-    /// The node.
+    /// Returns the node's ID.
     pub fn id(&self) -> NodeId {
         self.0.actor.id()
     }
 
-    /// Its mesh.
+    /// Returns the ID of the node's mesh.
     pub fn mesh(&self) -> MeshId {
         self.0.actor.mesh()
     }
 
-    /// Its network.
+    /// Returns the network layer.
     pub fn net(&self) -> &Net {
         &self.0.net
     }
 
-    /// Where its inputs go.
+    /// Returns the node's input queue.
     pub fn inbox(&self) -> &Inbox {
         self.0.actor.inbox()
     }
 
-    /// The bytes of objects that it has.
+    /// Returns the files that hold the contents of this node's objects.
     pub fn objects(&self) -> &Arc<Files> {
         self.0.stores.files()
     }
 
-    /// Its gate.
+    /// Returns the gate that authorizes peers.
     pub fn gate(&self) -> &Arc<NodeGate> {
         &self.0.gate
     }
 
-    /// Its traffic.
+    /// Returns the node's request routing state and counters.
     pub fn traffic(&self) -> &Arc<Traffic> {
         self.0.services.traffic()
     }
 
-    /// Its addresses at the start. `GET /v1/paths` has the current ones.
+    /// Returns the node's addresses at startup. `GET /v1/paths` returns the current ones.
     pub fn advertised(&self) -> &[SocketAddr] {
         &self.0.advertised
     }
 
-    /// What else it was told.
+    /// Returns the settings with which the node was started.
     pub fn settings(&self) -> &NodeSettings {
         &self.0.diagnostics.settings
     }
 
-    /// What is known of other zones.
+    /// Returns the cache of reports from remote zones.
     pub fn beyond(&self) -> &Beyond {
         &self.0.zones.beyond
     }
 
-    /// The routes as they are now.
+    /// Returns the current route table.
     pub fn routes(&self) -> Arc<RouteTable> {
         self.0.routes.current()
     }
 
-    /// Changes whenever the routes do.
+    /// Returns a receiver whose value changes whenever the route table does.
     pub fn route_changes(&self) -> watch::Receiver<u64> {
         self.0.routes.changes()
     }
 
-    /// A new table of routes.
+    /// Replaces the route table and notifies subscribers.
     pub fn set_routes(&self, routes: RouteTable) {
         self.0.routes.set(routes);
     }
 
-    /// The wall clock as the node corrected it.
+    /// Returns the wall clock time with the node's correction applied.
     pub fn corrected_wall(&self) -> Wall {
         self.0.clock.corrected_wall()
     }
 
-    /// The node corrected it, a moment ago.
+    /// Updates the clock correction, given the node's current corrected time.
     pub fn set_corrected_wall(&self, wall: Wall) {
         self.0.clock.set_corrected_wall(wall);
     }
 
-    /// The time that peers are told.
+    /// Returns the time that this node reports to peers.
     pub fn told_wall(&self) -> Wall {
         self.0.clock.told_wall()
     }
 
-    /// The node told it, a moment ago.
+    /// Updates the offset of the time that is reported to peers, given its current value.
     pub fn set_told_wall(&self, wall: Wall) {
         self.0.clock.set_told_wall(wall);
     }
 
-    /// Why the disk takes no writes, if so.
+    /// Returns the reason why the disk does not accept writes, if any.
     pub fn disk_refusal(&self) -> Option<Arc<String>> {
         self.0.disk_fault.get()
     }
 
-    /// The disk takes none, or takes them again.
+    /// Sets the reason why the disk does not accept writes, or clears it with `None`.
     pub fn set_disk_refusal(&self, why: Option<String>) {
         self.0.disk_fault.set(why);
     }
 
-    /// Why the file of emulated links is not followed as it is now, if so.
+    /// Returns the reason why the current contents of the emulated links file are not in effect, if any.
     pub fn links_refusal(&self) -> Option<Arc<String>> {
         self.0.links_fault.get()
     }
 
-    /// It cannot be read, or can be read again.
+    /// Sets the error from reading the emulated links file, or clears it with `None`.
     pub fn set_links_refusal(&self, why: Option<String>) {
         self.0.links_fault.set(why);
     }
 
-    /// Keeps an event of the node and tells those who listen.
+    /// Records an event of the node and notifies subscribers.
     pub fn record(&self, event: event::Event) {
         self.0.events.record(event);
     }
 
-    /// A peer was turned away, or turned us away.
+    /// Records that this node refused a peer, or that a peer refused this node.
     pub fn peer_refused(&self, peer: Option<NodeId>, reason: String) {
         self.0.events.peer_refused(peer, reason);
     }
 
-    /// The events that are kept and pass, oldest first.
-    pub fn events_that(&self, pass: impl Fn(&Event) -> bool) -> Vec<Event> {
-        self.0.events.events_that(pass)
+    /// Returns the retained events that match the predicate, oldest first.
+    pub fn events_that(&self, predicate: impl Fn(&Event) -> bool) -> Vec<Event> {
+        self.0.events.events_that(predicate)
     }
 
-    /// Something begins to be wrong with this node.
+    /// Records a `trouble` event for a new problem with this node.
     pub fn found(&self, finding: &Finding) {
         self.0.events.found(finding);
     }
 
-    /// Keeps a line of a guest.
+    /// Records a line of a guest's log.
     pub fn log(&self, entry: LogEntry) {
         self.0.logs.push(entry);
     }
 
-    /// Done when the node has stopped.
+    /// Returns a future that completes when the node has stopped.
     pub fn stopped(&self) -> impl Future<Output = ()> + Send + use<> {
         self.0.actor.stopped()
     }
 
-    /// The node's task has ended.
+    /// Signals that the node's task has ended.
     pub fn mark_stopped(&self) {
         self.0.actor.mark_stopped();
     }
 
-    /// Asks the node between two of its inputs.
-    pub async fn ask<T: Send + 'static>(
-        &self,
-        question: impl FnOnce(&Node) -> T + Send + 'static,
-    ) -> Option<T> {
-        self.0.actor.ask(question).await
+    /// Runs a read-only query on the node between two of its inputs. Returns `None` if the node has stopped.
+    pub async fn ask<T: Send + 'static>(&self, query: impl FnOnce(&Node) -> T + Send + 'static) -> Option<T> {
+        self.0.actor.ask(query).await
     }
 
     /// A service of this workload that runs here, in turn where there are several.

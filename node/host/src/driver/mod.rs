@@ -1,9 +1,8 @@
-//! The driver: gives the sans-IO node its clock, its disk, its network and its
-//! executor, and carries out what it decides. Nothing is decided here.
+//! The driver: connects the sans-IO node to the clock, disk, network and executor, and executes the node's
+//! outputs. It makes no decisions itself.
 //!
-//! One task owns the node. It takes an input, drains the outputs, and sleeps until
-//! the next input or timeout. All that takes long happens in tasks beside it, which
-//! report back as inputs.
+//! One task owns the node. That task handles an input, drains the outputs, and sleeps until the next input or
+//! timeout. Slow operations run in separate tasks, which deliver their results as inputs.
 
 mod backend;
 mod handle;
@@ -60,48 +59,51 @@ use tokio::net::TcpListener;
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
-/// Why the node did not come up, or ended. What was acknowledged is on the disk.
+/// The reason why the node failed to start, or stopped. All acknowledged writes are on disk.
 #[derive(Debug, thiserror::Error)]
 pub enum DriverError {
-    /// A file of the state directory.
+    /// A file in the state directory is inaccessible or invalid.
     #[error(transparent)]
     Dir(#[from] StateDirError),
-    /// The store.
+    /// The node's database failed.
     #[error(transparent)]
     Storage(#[from] StorageError),
-    /// The genesis document.
+    /// The genesis document is invalid.
     #[error("the genesis document cannot be used: {0}")]
     Genesis(#[from] GenesisError),
-    /// What the node is made of.
+    /// The node cannot be created from its configuration and stored state.
     #[error(transparent)]
     Start(#[from] StartError),
-    /// The network.
+    /// The network layer failed to start.
     #[error(transparent)]
     Net(#[from] NetError),
-    /// The runtime.
+    /// The WebAssembly runtime failed to start.
     #[error(transparent)]
     Runtime(#[from] RuntimeError),
-    /// The operator's certificate for the ingress.
+    /// The operator's TLS certificate for the ingress cannot be loaded.
     #[error(transparent)]
     Certificate(#[from] CertificateError),
-    /// The HTTP ingress.
-    #[error("cannot listen on {0}: {1}; {fix}", fix = way_to_listen(.1))]
+    /// The HTTP ingress cannot listen on the given address.
+    #[error("cannot listen on {0}: {1}; {fix}", fix = listen_error_fix(.1))]
     Listen(SocketAddr, std::io::Error),
-    /// The store's file went away while its disk failed. What was acknowledged before is in it.
+    /// The database file was deleted or replaced while its disk was failing. That file contains all
+    /// previously acknowledged writes.
     #[error(
-        "state.redb was deleted or replaced while the node ran, so the node stopped; put it back, then start it again"
+        "state.redb was deleted or replaced while the node was running, so the node stopped; restore the \
+         file, then start the node again"
     )]
     Disk,
-    /// Two processes cannot be one node.
+    /// Duplicate identity: another process, started at the given time, runs with this node's key.
     #[error(
-        "another process runs with this node's key, as on a cloned disk; it began before this one, at {0} UTC, so this one ended"
+        "another process runs with this node's key, as on a cloned disk; it started earlier, at {0} UTC, so \
+         this process exited"
     )]
     Twin(Wall),
-    /// The operating system gives no thread.
-    #[error("cannot begin a thread: {0}; raise the limit of processes (ulimit -u)")]
+    /// The operating system cannot create a thread.
+    #[error("cannot start a thread: {0}; raise the process limit (ulimit -u)")]
     Thread(std::io::Error),
-    /// The operating system's source of randomness.
-    #[error("cannot draw random bytes: {0}")]
+    /// The operating system's random number generator failed.
+    #[error("cannot generate random bytes: {0}")]
     Random(std::io::Error),
 }
 
@@ -114,15 +116,15 @@ impl From<ActorError> for DriverError {
     }
 }
 
-fn way_to_listen(error: &std::io::Error) -> &'static str {
+fn listen_error_fix(error: &std::io::Error) -> &'static str {
     match error.kind() {
         std::io::ErrorKind::AddrNotAvailable => "this machine has no such address: correct --listen",
-        _ => "choose another --port or stop what holds it",
+        _ => "choose another --port or stop the process that uses it",
     }
 }
 
-/// Runs the node until it is told to stop. `ready` gets its handle once it answers.
-/// The caller holds the directory's lock.
+/// Runs the node until it is stopped. Sends the node's handle to `ready` once the node accepts requests. The
+/// caller must hold the directory's lock.
 pub fn run(
     dir: StateDir,
     options: UpOptions,
@@ -131,7 +133,7 @@ pub fn run(
     run_with(dir, options, CompileOptions::default(), ready)
 }
 
-/// The same, with other bounds on compiling, or another cache.
+/// Runs the node like [`run`], with custom compilation limits or a custom cache.
 pub fn run_with(
     dir: StateDir,
     options: UpOptions,
@@ -141,22 +143,27 @@ pub fn run_with(
     run_as(Setup { compile, ..Setup::default() }, dir, options, ready)
 }
 
-/// The same with all that can be set. Over emulated links the node looks for nobody on the local network
-/// and has no gossip, which would not go over them.
+/// Runs the node like [`run`], with all settings configurable. With emulated links, local network discovery
+/// and gossip are disabled, because they would bypass the emulation.
 pub fn run_as(
     setup: Setup,
     dir: StateDir,
     options: UpOptions,
     ready: oneshot::Sender<NodeHandle>,
 ) -> BoxFuture<'static, Result<(), DriverError>> {
-    let real = setup.links.is_none();
-    let options = UpOptions { mdns: options.mdns && real, gossip: options.gossip && real, ..options };
-    // In a box, so that the node is compiled with this crate. An `async fn` is compiled with
-    // whichever crate awaits it, as that one is: without optimisation, and anew with every change.
+    let has_real_links = setup.links.is_none();
+    let options = UpOptions {
+        mdns: options.mdns && has_real_links,
+        gossip: options.gossip && has_real_links,
+        ..options
+    };
+    // Boxed so that the node is compiled as part of this crate. An `async fn` is compiled in the crate that
+    // awaits it, with that crate's settings: unoptimised, and again after every change.
     Box::pin(run_node(setup, dir, options, ready))
 }
 
-/// Serves a node's admin API until `stop`; in a box for the same reason.
+/// Serves a node's admin API until `stop` is cancelled. The future is boxed so that it is compiled as part of
+/// this crate.
 pub fn serve_admin(
     server: AdminServer,
     node: NodeHandle,
@@ -178,16 +185,18 @@ async fn run_node(
     let (mesh, document) = Genesis::verify(&genesis, None, &Strict)?;
     let (storage, restored) = Storage::open_without_entries(&dir.database())?;
     let store_file = StoreFile::at(&dir.database())?;
-    let runtime = compiling::runtime(&dir, &key, compile)?;
-    let mut provide = orbweave_providers::Options::default();
-    (provide.policy, provide.secrets, provide.folders) = (policy, dir.secrets(), folders.clone());
+    let runtime = compiling::create_runtime(&dir, &key, compile)?;
+    let mut provider_options = orbweave_providers::Options::default();
+    (provider_options.policy, provider_options.secrets, provider_options.folders) =
+        (policy, dir.secrets(), folders.clone());
     let has_files = scratch_bytes != Some(0);
-    provide.files = has_files.then(|| FileSpace::new(dir.files(), scratch_bytes.unwrap_or(u64::MAX)));
+    provider_options.files =
+        has_files.then(|| FileSpace::new(dir.files(), scratch_bytes.unwrap_or(u64::MAX)));
     let (actor, receivers) = ActorHandle::new(key.node_id(), mesh);
     let store_host = StoreHost(actor.inbox().clone());
-    provide.peers = Some(Arc::new(SwapPeers(Arc::new(store_host.clone()))));
-    let keyring = secrets::Keyring::open(dir.clone(), key_again(&key));
-    provide.sealed = Some(Arc::new(keyring.clone()));
+    provider_options.peers = Some(Arc::new(SwapPeers(Arc::new(store_host.clone()))));
+    let keyring = secrets::Keyring::open(dir.clone(), copy_key(&key));
+    provider_options.sealed = Some(Arc::new(keyring.clone()));
     let front = Front {
         http: listen(options.http())?,
         https: match options.https() {
@@ -200,15 +209,15 @@ async fn run_node(
     let clock = Clock::start();
     let now = Now { mono: clock.now(), wall: wall_now() };
     let config = NodeConfig {
-        key: key_again(&key),
+        key: copy_key(&key),
         genesis: genesis.clone(),
         certificate: certificate.clone(),
         admission: admission_key(&dir)?,
         seed: random_bytes().map_err(DriverError::Random)?,
         zone: options.zone.clone(),
-        labels: uses::announced(&options.labels, has_files, folders.keys()),
+        labels: uses::advertised_labels(&options.labels, has_files, folders.keys()),
         capacity: options.capacity,
-        // The network layer finds the others once it runs.
+        // The network layer discovers the remaining addresses once it runs.
         addresses: Some(options.mesh()).into_iter().filter(|at| !at.ip().is_unspecified()).collect(),
         denies: options.denies.clone(),
         plan: options.plan.clone(),
@@ -227,7 +236,7 @@ async fn run_node(
 
     let gate = NodeGate::new(dir.clone(), mesh, genesis, certificate, node.authority().clone());
     let net_config = NetConfig {
-        secret: key_again(&key),
+        secret: copy_key(&key),
         mesh,
         zone: options.zone.clone(),
         listen: options.mesh(),
@@ -236,21 +245,21 @@ async fn run_node(
         blob_dir: dir.blobs(),
         gate: gate.clone(),
     };
-    let emulated = links.as_ref().map(|links| links.links_of(&node));
+    let emulated = links.as_ref().map(|links| links.links_for(&node));
     let traversal = network.traversal(node.is_scheduled(node.id()), emulated);
     let network = Network::new(network, &options.peers, traversal.relay_bytes_per_s);
     let (net, events) = Net::start_with(net_config, traversal).await?;
-    net.set_advertised(network.own().addresses());
+    net.set_advertised(network.own_state().addresses());
     let advertised = net.addresses().borrow().clone();
     let now = Now { mono: clock.now(), wall: wall_now() };
     node.set_addresses(
         now,
         record_entries(&network.options.advertise, network.options.fallback_port, &advertised),
     );
-    let files = Files::open(dir.objects(), |folder, bytes| Ok(disk::room_for(folder, bytes)?));
+    let files = Files::open(dir.objects(), |folder, bytes| Ok(disk::check_free_space(folder, bytes)?));
     let stores = Driver::new(store_host, key.node_id(), net.clone(), files);
-    provide.mesh = Some(Arc::new(stores.clone()));
-    let providers = NodeProviders::new(provide);
+    provider_options.mesh = Some(Arc::new(stores.clone()));
+    let providers = NodeProviders::new(provider_options);
     let mesh_name = document.name.clone();
     let parts = Arc::new(NodeParts::new(Resources {
         mesh_name,
@@ -289,36 +298,36 @@ async fn run_node(
     tokio::spawn(monitor::stores(parts.actor.clone(), parts.events.clone(), started));
     tokio::spawn(monitor::outages(parts.provider_queries.clone(), parts.events.clone(), parts.logs.clone()));
     tokio::spawn(secrets::watch(parts.secrets.clone(), parts.routes.changes()));
-    tokio::spawn(stores.watch());
+    tokio::spawn(stores.run_sweeper());
     if let Some(links) = links {
-        tokio::spawn(links.follow(parts.actor.clone(), net.clone(), parts.links_fault.clone()));
+        tokio::spawn(links.watch_for_changes(parts.actor.clone(), net.clone(), parts.links_fault.clone()));
     }
     let _ = ready.send(handle);
-    let ended = actor.run(receivers, events).await;
+    let result = actor.run(receivers, events).await;
     let _ = ingress.await;
     let _ = tokio::join!(net.shutdown(), port_mapping);
-    Ok(ended?)
+    Ok(result?)
 }
 
 fn listen(address: SocketAddr) -> Result<TcpListener, DriverError> {
     network::listen_tcp(address).and_then(TcpListener::from_std).map_err(|e| DriverError::Listen(address, e))
 }
 
-/// The key that lets nodes in, where this node has it. A damaged one keeps nobody from running.
+/// Reads the admission key, if this node has one. A damaged key does not prevent the node from starting.
 fn admission_key(dir: &StateDir) -> Result<Option<orbweave_trust::SecretKey>, StateDirError> {
     if !dir.has(&dir.key(KeyFile::Admission))? {
         return Ok(None);
     }
     match dir.read_key(KeyFile::Admission) {
         Err(error @ StateDirError::NoKey(_)) => {
-            tracing::warn!("{error}; until then this node lets nobody in");
+            tracing::warn!("{error}; until then this node cannot admit new members");
             Ok(None)
         }
         read => read.map(Some),
     }
 }
 
-/// A key is not `Clone` on purpose: each copy is a decision.
-fn key_again(key: &orbweave_trust::SecretKey) -> orbweave_trust::SecretKey {
+/// Copies a secret key. `SecretKey` deliberately does not implement `Clone`, so that every copy is explicit.
+fn copy_key(key: &orbweave_trust::SecretKey) -> orbweave_trust::SecretKey {
     orbweave_trust::SecretKey::from_bytes(key.to_bytes())
 }

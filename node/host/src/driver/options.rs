@@ -1,4 +1,4 @@
-//! What a node is told by whoever starts it.
+//! Options for starting a node.
 
 use crate::executor::CompileOptions;
 use crate::peers::emulation::LinksFile;
@@ -15,7 +15,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// What the driver is told beside the state directory.
+/// The basic options with which the driver starts a node.
 #[derive(Debug, Clone, PartialEq)]
 pub struct UpOptions {
     /// Labels of this node.
@@ -26,40 +26,40 @@ pub struct UpOptions {
     pub listen: IpAddr,
     /// The first of the four ports.
     pub port: u16,
-    /// Nodes to ask first.
+    /// Peers to contact first.
     pub peers: Vec<PeerAddress>,
-    /// Whether to look for nodes on the local network.
+    /// Whether to discover nodes on the local network with mDNS.
     pub mdns: bool,
-    /// Whether to push news by gossip.
+    /// Whether to broadcast updates by gossip.
     pub gossip: bool,
-    /// What this node offers.
+    /// The resources that this node offers to workloads.
     pub capacity: Resources,
-    /// Interfaces, or packages of them, that no guest gets here.
+    /// Interfaces, or packages of interfaces, that no guest on this node may import.
     pub denies: Vec<String>,
-    /// When this node can be reached; at any time, if nothing is said.
+    /// The schedule of when this node is reachable. `None` means always.
     pub plan: Option<LinkPlan>,
-    /// Where the admin API listens on TCP, if it does; the driver only reports it.
+    /// The TCP address of the admin API, if it has one. The driver only reports this address.
     pub admin: Option<SocketAddr>,
-    /// The certificate of the HTTP ingress, if it speaks TLS too.
+    /// The certificate of the HTTP ingress, if the ingress also serves TLS.
     pub certificate: Option<CertificateFiles>,
-    /// Proxies whose word about a client counts.
+    /// Proxies that are trusted to report information about the original client.
     pub proxies: TrustedProxies,
 }
 
-/// What else can be set. Begin with the default.
+/// Additional options for starting a node. Start from the default value and set fields.
 #[derive(Default)]
 #[non_exhaustive]
 pub struct Setup {
-    /// Emulated links, in the place of the real ones.
+    /// Emulated links that replace the real ones.
     pub links: Option<LinksFile>,
-    /// How components are compiled.
+    /// Options for compiling components.
     pub compile: CompileOptions,
-    /// Which addresses workloads may reach beyond public ones.
+    /// The policy for which non-public addresses workloads may connect to.
     pub policy: Policy,
-    /// Folders of this machine that workloads may use, by name.
+    /// Directories on this machine that workloads may use, by name.
     pub folders: BTreeMap<String, PathBuf>,
-    /// What scratch folders of workloads may hold together; if 0, workloads with files do not run here. As much as the
-    /// disk has room for, if nothing is said.
+    /// Maximum total size of the workloads' scratch directories. If 0, workloads that use files do not run on
+    /// this node. If `None`, only the disk's free space limits the size.
     pub scratch_bytes: Option<u64>,
     /// Advertised addresses, relaying, the TCP fallback and port mapping.
     #[doc(hidden)]
@@ -73,23 +73,23 @@ pub struct Setup {
 }
 
 impl UpOptions {
-    /// Where the HTTP ingress listens (TCP).
+    /// Returns the TCP address of the HTTP ingress.
     pub fn http(&self) -> SocketAddr {
         SocketAddr::new(self.listen, self.port)
     }
 
-    /// Where it listens with TLS (TCP), and the certificate, if there is one.
+    /// Returns the TCP address and certificate of the HTTPS ingress, if a certificate is configured.
     pub fn https(&self) -> Option<(SocketAddr, &CertificateFiles)> {
         Some((SocketAddr::new(self.listen, self.port + 3), self.certificate.as_ref()?))
     }
 
-    /// Where peers reach the node (UDP and TCP).
+    /// Returns the UDP and TCP address on which the node listens for peers.
     pub fn mesh(&self) -> SocketAddr {
         SocketAddr::new(self.listen, self.port + 1)
     }
 }
 
-/// Where a node listens.
+/// Returns the addresses on which the node listens.
 pub fn ports(options: &UpOptions) -> Ports {
     Ports {
         http: options.http(),
@@ -99,7 +99,7 @@ pub fn ports(options: &UpOptions) -> Ports {
     }
 }
 
-/// What else a node was told.
+/// Returns the node's settings other than its listen addresses.
 pub fn settings(options: &UpOptions) -> NodeSettings {
     NodeSettings {
         zone: options.zone.clone(),

@@ -90,7 +90,7 @@ impl NodeParts {
         let (disk_fault, links_fault) = (Fault::default(), Fault::default());
         let observer = events.clone();
         let services =
-            Services::new(Traffic::new(resources.seed, move |event| observer.traffic_event(event)));
+            Services::new(Traffic::new(resources.seed, move |event| observer.record_traffic_event(event)));
         let network = NetworkHandle { actor: actor.clone(), net: net.clone(), state: Arc::new(network) };
         let secrets = SecretsHandle { actor: actor.clone(), net: net.clone(), keyring };
         let provider_queries =

@@ -11,7 +11,7 @@ use orbweave_net::{IncomingStream, StreamKind};
 use std::sync::Arc;
 
 impl NodeGate {
-    /// From now on calls and requests of peers are served by this node.
+    /// Starts serving peers' calls and requests with the given node.
     pub fn serve_streams_for(&self, handle: NodeHandle) {
         let NodeHandle(parts) = handle;
         let queries = Arc::new(parts.query_server());

@@ -1,4 +1,4 @@
-//! How a node compiles components, and where it keeps what came of it.
+//! Configuration of component compilation and of the cache for compiled code.
 
 use orbweave_dir::StateDir;
 use orbweave_trust::SecretKey;
@@ -7,43 +7,43 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// What compiling one component may take, and where the result is kept.
+/// Resource limits for compiling one component, and the location of the cache.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct CompileOptions {
-    /// Processor time, all threads together.
+    /// Maximum CPU time, summed over all threads.
     pub time: Duration,
-    /// Memory.
+    /// Maximum memory in bytes.
     pub memory_bytes: u64,
-    /// The directory that this user's nodes share; with none, each keeps its own.
+    /// The cache directory that this user's nodes share. If `None`, each node has its own cache.
     pub cache: Option<PathBuf>,
 }
 
 impl Default for CompileOptions {
-    /// Room for components of a hundred megabytes, or for small machines.
+    /// Returns limits that suffice for components of a hundred megabytes, or for slow machines.
     fn default() -> Self {
-        Self { time: Duration::from_secs(300), memory_bytes: 2 << 30, cache: shared_cache() }
+        Self { time: Duration::from_secs(300), memory_bytes: 2 << 30, cache: default_shared_cache() }
     }
 }
 
-/// Where the nodes of this user share what they compiled, unless they are told: what the service
-/// manager gives (systemd.exec(5), `CacheDirectory=`), the user's cache, or that of the system for root.
-fn shared_cache() -> Option<PathBuf> {
+/// Returns the default cache directory that this user's nodes share. It is in the service manager's cache
+/// directory (systemd.exec(5), `CacheDirectory=`), the user's cache or, for root, the system's cache.
+fn default_shared_cache() -> Option<PathBuf> {
     let variable = |name: &str| std::env::var_os(name);
     let absolute = |path: PathBuf| path.is_absolute().then_some(path);
-    let of_service = variable("CACHE_DIRECTORY").and_then(|dirs| std::env::split_paths(&dirs).next());
-    let of_user = || {
+    let service_dir = variable("CACHE_DIRECTORY").and_then(|dirs| std::env::split_paths(&dirs).next());
+    let user_dir = || {
         let given = variable("XDG_CACHE_HOME").map(PathBuf::from).and_then(absolute);
         let home = || Some(PathBuf::from(variable("HOME")?).join(".cache"));
         let usual = || if rustix::process::geteuid().is_root() { Some("/var/cache".into()) } else { home() };
         Some(given.or_else(usual)?.join("orbweave"))
     };
-    let dir = of_service.and_then(absolute).or_else(of_user).and_then(absolute)?;
+    let dir = service_dir.and_then(absolute).or_else(user_dir).and_then(absolute)?;
     Some(dir.join("compiled"))
 }
 
-/// The runtime of the node in this directory.
-pub(crate) fn runtime(
+/// Creates the WebAssembly runtime for the node in this state directory.
+pub(crate) fn create_runtime(
     dir: &StateDir,
     key: &SecretKey,
     options: CompileOptions,
@@ -59,12 +59,12 @@ pub(crate) fn runtime(
     Runtime::with_shared_cache(config, options.cache)
 }
 
-/// Why a component did not compile, with the flag that gives it more where that may help.
-pub(super) fn explained(error: &LoadError) -> String {
+/// Formats a compilation error. If a limit was exceeded, names the flag that raises it.
+pub(super) fn format_load_error(error: &LoadError) -> String {
     let flag = match error {
         LoadError::TooSlow { .. } => "--compile-time",
         LoadError::TooMuchMemory { .. } => "--compile-memory",
         _ => return error.to_string(),
     };
-    format!("{error}; if it is a good one, start the node with a higher {flag}")
+    format!("{error}; if the component is legitimate, start the node with a higher {flag}")
 }

@@ -1,5 +1,5 @@
-//! Health checks: a request to a path of the guest that must answer, before an instance
-//! counts as running and from then on.
+//! HTTP health checks. A guest must respond on the configured path before its instance counts as running, and
+//! periodically afterwards.
 
 use bytes::Bytes;
 use http::{Request, StatusCode};
@@ -8,32 +8,32 @@ use orbweave_model::WorkloadName;
 use orbweave_wasm::Service;
 use std::time::Duration;
 
-/// Between two checks of what runs.
-const EVERY: Duration = Duration::from_secs(5);
-/// The time that an answer has.
-const TIME_MAX: Duration = Duration::from_secs(2);
-/// What runs has failed when so many checks in a row did.
+/// Interval between health checks of a running instance.
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+/// Timeout of one health check.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
+/// Number of consecutive failed checks after which a running instance counts as failed.
 const FAILURES_MAX: u32 = 3;
 
-/// Whether the guest answers with a status below 400. The check waits for its turn like any
-/// request, and may fail where all turns are taken.
+/// Checks that the guest responds with a status below 400. The check waits for a concurrency permit like any
+/// request, and may fail if none is available.
 pub async fn check(service: &Service, workload: &WorkloadName, path: &str) -> Result<(), String> {
     let request = Request::get(format!("http://{workload}.mesh{path}")).body(Empty::<Bytes>::new());
-    let request = request.map_err(|e| format!("its health check {path} is no request: {e}"))?;
+    let request = request.map_err(|e| format!("its health check {path} is not a valid request: {e}"))?;
     let failed = |why: String| Err(format!("its health check {path} {why}"));
-    match tokio::time::timeout(TIME_MAX, service.http(request, TIME_MAX)).await {
-        Ok(Ok(answer)) if answer.status() < StatusCode::BAD_REQUEST => Ok(()),
-        Ok(Ok(answer)) => failed(format!("answered {}", answer.status())),
+    match tokio::time::timeout(CHECK_TIMEOUT, service.http(request, CHECK_TIMEOUT)).await {
+        Ok(Ok(response)) if response.status() < StatusCode::BAD_REQUEST => Ok(()),
+        Ok(Ok(response)) => failed(format!("returned {}", response.status())),
         Ok(Err(error)) => failed(format!("failed: {error}")),
-        Err(_) => failed(format!("did not answer within {TIME_MAX:?}")),
+        Err(_) => failed(format!("did not respond within {CHECK_TIMEOUT:?}")),
     }
 }
 
-/// Checks for as long as the guest answers; gives the reason once it does not.
-pub async fn until_it_fails(service: &Service, workload: &WorkloadName, path: &str) -> String {
+/// Runs periodic health checks until the instance counts as failed, and returns the reason.
+pub async fn monitor_until_failure(service: &Service, workload: &WorkloadName, path: &str) -> String {
     let mut failures = 0;
     loop {
-        tokio::time::sleep(EVERY).await;
+        tokio::time::sleep(CHECK_INTERVAL).await;
         match check(service, workload, path).await {
             Ok(()) => failures = 0,
             Err(why) => {

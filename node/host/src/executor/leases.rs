@@ -1,5 +1,5 @@
-//! Ends exclusive work whose lease is over, also where the node's own task is late: it may wait for
-//! a disk, or look at very many workloads. A thread of its own, since tasks wait for one another.
+//! Stops exclusive work whose lease has expired, even if the node's task is delayed by the disk or by a large
+//! number of workloads. Runs on a dedicated thread, because async tasks can delay one another.
 
 use crate::clock::Clock;
 use orbweave_model::{InstanceId, Mono};
@@ -8,129 +8,130 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-/// While nothing is lent, nothing is due.
-const IDLE: Duration = Duration::from_secs(3_600);
-/// What is still being started when its lease is over is looked at again after this.
-const LATE: Duration = Duration::from_millis(50);
+/// Time that the thread sleeps when there are no leases.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(3_600);
+/// Interval at which an instance with an expired lease is checked again, in case it was still starting.
+const RECHECK_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Changes that wait for the thread, which takes each at once.
-const CHANGES: usize = 64;
+/// Capacity of the queue of lease updates. The thread consumes each update immediately.
+const UPDATE_QUEUE_CAPACITY: usize = 64;
 
-/// Until when instances may run.
-pub type Lent = BTreeMap<InstanceId, Mono>;
+/// The lease expiry time of each instance.
+pub type LeaseDeadlines = BTreeMap<InstanceId, Mono>;
 
-/// Exclusive work that runs here, by instance: also what another one took the place of, whose calls
-/// go on. Each ends with all of its calls.
+/// The instances of exclusive work that run on this node, including replaced instances whose calls are still
+/// in progress. Stopping an instance aborts all its calls.
 #[derive(Clone, Default)]
-pub struct Running(Arc<Mutex<Instances>>);
+pub struct ExclusiveInstances(Arc<Mutex<Instances>>);
 
 #[derive(Default)]
 struct Instances {
-    /// How each is ended.
-    ends: BTreeMap<InstanceId, Box<dyn Fn() + Send>>,
-    /// What the node may run, also what is only about to.
-    lent: BTreeSet<InstanceId>,
+    /// The callback that stops each instance.
+    stop_callbacks: BTreeMap<InstanceId, Box<dyn Fn() + Send>>,
+    /// The instances that have a lease, including those that are still starting.
+    leased: BTreeSet<InstanceId>,
 }
 
-impl Running {
+impl ExclusiveInstances {
     fn instances(&self) -> MutexGuard<'_, Instances> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn lend(&self, lent: &Lent) {
-        self.instances().lent = lent.keys().copied().collect();
+    fn set_leased(&self, deadlines: &LeaseDeadlines) {
+        self.instances().leased = deadlines.keys().copied().collect();
     }
 
-    /// It takes calls from now on, unless the node let it go while it was being started: then it is
-    /// ended, and the result is false.
+    /// Registers a started instance, which may then receive calls. If the node released its lease during
+    /// startup, stops the instance instead and returns `false`.
     #[must_use]
     pub fn insert(&self, instance: InstanceId, end: impl Fn() + Send + 'static) -> bool {
         let mut instances = self.instances();
-        let is_lent = instances.lent.contains(&instance);
-        if is_lent {
-            instances.ends.insert(instance, Box::new(end));
+        let is_leased = instances.leased.contains(&instance);
+        if is_leased {
+            instances.stop_callbacks.insert(instance, Box::new(end));
         } else {
             end();
         }
-        is_lent
+        is_leased
     }
 
-    /// Ends one. Whether it ran.
-    pub fn end(&self, instance: InstanceId) -> bool {
-        let end = self.instances().ends.remove(&instance);
+    /// Stops an instance, and returns whether it was running.
+    pub fn stop(&self, instance: InstanceId) -> bool {
+        let end = self.instances().stop_callbacks.remove(&instance);
         end.iter().for_each(|end| end());
         end.is_some()
     }
 
-    /// Ends all.
-    pub fn end_all(&self) {
-        std::mem::take(&mut self.instances().ends).values().for_each(|end| end());
+    /// Stops all instances.
+    pub fn stop_all(&self) {
+        std::mem::take(&mut self.instances().stop_callbacks).values().for_each(|end| end());
     }
 }
 
-/// Watches the leases of this node.
+/// A watchdog that enforces the expiry of this node's leases.
 pub struct Leases {
-    lent: Lent,
-    running: Running,
-    changes: SyncSender<Lent>,
-    ended: Arc<Mutex<BTreeSet<InstanceId>>>,
+    deadlines: LeaseDeadlines,
+    running: ExclusiveInstances,
+    changes: SyncSender<LeaseDeadlines>,
+    stopped: Arc<Mutex<BTreeSet<InstanceId>>>,
 }
 
 impl Leases {
-    /// `end` ends an instance of those that run, and says whether it ran.
+    /// Starts the watchdog thread. `end` must stop the given instance and return whether it was running.
     pub fn watch(
         clock: Clock,
-        running: Running,
+        running: ExclusiveInstances,
         end: impl Fn(InstanceId) -> bool + Send + 'static,
     ) -> std::io::Result<Self> {
-        let (changes, changed) = sync_channel(CHANGES);
+        let (changes, changed) = sync_channel(UPDATE_QUEUE_CAPACITY);
         let ended = Arc::default();
-        let said = Arc::clone(&ended);
-        let watch = move || watch(clock, &changed, &end, &said);
+        let thread_ended = Arc::clone(&ended);
+        let watch = move || run_watchdog(clock, &changed, &end, &thread_ended);
         std::thread::Builder::new().name("leases".to_owned()).spawn(watch)?;
-        Ok(Self { lent: Lent::new(), running, changes, ended })
+        Ok(Self { deadlines: LeaseDeadlines::new(), running, changes, stopped: ended })
     }
 
-    /// Until when the node may run what.
-    pub fn set(&mut self, lent: Lent) {
-        if lent != self.lent {
-            self.running.lend(&lent);
-            self.lent.clone_from(&lent);
-            let _ = self.changes.send(lent);
+    /// Updates the lease expiry times of all instances.
+    pub fn set_deadlines(&mut self, deadlines: LeaseDeadlines) {
+        if deadlines != self.deadlines {
+            self.running.set_leased(&deadlines);
+            self.deadlines.clone_from(&deadlines);
+            let _ = self.changes.send(deadlines);
         }
     }
 
-    /// Those that were ended since this was asked last.
-    pub fn ended(&self) -> BTreeSet<InstanceId> {
-        std::mem::take(&mut *self.ended.lock().unwrap_or_else(PoisonError::into_inner))
+    /// Returns the instances that the watchdog has stopped since the previous call.
+    pub fn take_stopped(&self) -> BTreeSet<InstanceId> {
+        std::mem::take(&mut *self.stopped.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }
 
-fn watch(
+fn run_watchdog(
     clock: Clock,
-    changes: &Receiver<Lent>,
+    changes: &Receiver<LeaseDeadlines>,
     end: &impl Fn(InstanceId) -> bool,
     ended: &Mutex<BTreeSet<InstanceId>>,
 ) {
-    let mut lent = Lent::new();
-    let mut over = Vec::new();
+    let mut deadlines = LeaseDeadlines::new();
+    let mut to_stop = Vec::new();
     loop {
         let now = clock.now();
-        let late = lent.iter().filter(|(_, until)| **until <= now).map(|(instance, _)| *instance);
-        over.extend(late);
-        let is_late = !over.is_empty();
-        for instance in over.drain(..) {
+        let expired = deadlines.iter().filter(|(_, until)| **until <= now).map(|(instance, _)| *instance);
+        to_stop.extend(expired);
+        let needs_recheck = !to_stop.is_empty();
+        for instance in to_stop.drain(..) {
             if end(instance) {
                 ended.lock().unwrap_or_else(PoisonError::into_inner).insert(instance);
             }
         }
-        let next = lent.values().filter(|until| **until > now).min();
-        let next = next.map_or(IDLE, |until| clock.until(*until));
-        match changes.recv_timeout(if is_late { next.min(LATE) } else { next }) {
+        let next = deadlines.values().filter(|until| **until > now).min();
+        let next = next.map_or(IDLE_TIMEOUT, |until| clock.until(*until));
+        match changes.recv_timeout(if needs_recheck { next.min(RECHECK_INTERVAL) } else { next }) {
             Ok(newer) => {
-                // What the node lets go may go on until the disk has taken what it decided before.
-                let before = std::mem::replace(&mut lent, newer);
-                over.extend(before.into_keys().filter(|instance| !lent.contains_key(instance)));
+                // Stop released instances here, or they could keep running until the node's earlier writes
+                // reach the disk.
+                let before = std::mem::replace(&mut deadlines, newer);
+                to_stop.extend(before.into_keys().filter(|instance| !deadlines.contains_key(instance)));
             }
             Err(RecvTimeoutError::Timeout) => {}
             Err(RecvTimeoutError::Disconnected) => return,
@@ -143,57 +144,57 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_lent_no_more_ends_though_nobody_says_so() {
+    fn instance_stops_when_its_lease_expires_without_an_update() {
         let clock = Clock::start();
-        let (said, ends) = sync_channel(64);
-        let end = move |instance| said.send((instance, clock.now())).is_ok();
-        let mut leases = Leases::watch(clock, Running::default(), end).unwrap();
+        let (sender, ends) = sync_channel(64);
+        let end = move |instance| sender.send((instance, clock.now())).is_ok();
+        let mut leases = Leases::watch(clock, ExclusiveInstances::default(), end).unwrap();
         let until = |ms| clock.now() + Duration::from_millis(ms);
         let first = until(40);
-        leases.set([(InstanceId(1), first), (InstanceId(2), until(3_600_000))].into());
+        leases.set_deadlines([(InstanceId(1), first), (InstanceId(2), until(3_600_000))].into());
         let (instance, at) = ends.recv_timeout(Duration::from_secs(60)).unwrap();
         assert!(instance == InstanceId(1) && at >= first);
-        // The thread notes it once it has ended it. The other one is left alone.
-        let ended = std::iter::repeat_with(|| leases.ended()).find(|ended| !ended.is_empty());
+        // The thread records the instance after stopping it. The other instance keeps running.
+        let ended = std::iter::repeat_with(|| leases.take_stopped()).find(|ended| !ended.is_empty());
         assert_eq!(ended, Some([InstanceId(1)].into()));
-        leases.set([(InstanceId(2), until(3_600_000))].into());
+        leases.set_deadlines([(InstanceId(2), until(3_600_000))].into());
         assert!(ends.try_iter().all(|(instance, _)| instance == InstanceId(1)));
         let second = until(20);
-        leases.set([(InstanceId(2), second)].into());
+        leases.set_deadlines([(InstanceId(2), second)].into());
         assert!(ends.iter().find(|(instance, _)| *instance == InstanceId(2)).unwrap().1 >= second);
     }
 
     #[test]
-    fn what_the_node_lets_go_ends_before_its_lease() {
+    fn released_instance_stops_before_its_lease_expires() {
         let clock = Clock::start();
-        let (said, ends) = sync_channel(64);
-        let end = move |instance| said.send(instance).is_ok();
-        let mut leases = Leases::watch(clock, Running::default(), end).unwrap();
+        let (sender, ends) = sync_channel(64);
+        let end = move |instance| sender.send(instance).is_ok();
+        let mut leases = Leases::watch(clock, ExclusiveInstances::default(), end).unwrap();
         let until = clock.now() + Duration::from_secs(3_600);
-        leases.set([(InstanceId(1), until), (InstanceId(2), until)].into());
-        leases.set([(InstanceId(2), until)].into());
+        leases.set_deadlines([(InstanceId(1), until), (InstanceId(2), until)].into());
+        leases.set_deadlines([(InstanceId(2), until)].into());
         assert_eq!(ends.recv_timeout(Duration::from_secs(60)), Ok(InstanceId(1)));
-        // The thread ends with what it was told by, and says nothing more.
+        // The thread exits when its update channel closes, without stopping any other instance.
         drop(leases);
-        assert_eq!(ends.iter().next(), None, "the other one is still lent");
+        assert_eq!(ends.iter().next(), None, "the other instance still has a lease");
     }
 
     #[test]
-    fn what_was_let_go_while_it_started_does_not_begin() {
+    fn instance_released_during_startup_does_not_run() {
         let clock = Clock::start();
-        let running = Running::default();
+        let running = ExclusiveInstances::default();
         let mut leases = Leases::watch(clock, running.clone(), |_| false).unwrap();
         let until = clock.now() + Duration::from_secs(3_600);
         let ends = Arc::new(Mutex::new(Vec::new()));
-        let begins = |n| {
+        let try_start = |n| {
             let ends = Arc::clone(&ends);
             running.insert(InstanceId(n), move || ends.lock().unwrap().push(n))
         };
-        leases.set([(InstanceId(1), until), (InstanceId(2), until)].into());
-        leases.set([(InstanceId(2), until)].into());
-        assert!(!begins(1) && begins(2));
+        leases.set_deadlines([(InstanceId(1), until), (InstanceId(2), until)].into());
+        leases.set_deadlines([(InstanceId(2), until)].into());
+        assert!(!try_start(1) && try_start(2));
         assert_eq!(*ends.lock().unwrap(), [1]);
-        assert!(running.end(InstanceId(2)) && !running.end(InstanceId(1)));
+        assert!(running.stop(InstanceId(2)) && !running.stop(InstanceId(1)));
         assert_eq!(*ends.lock().unwrap(), [1, 2]);
     }
 }

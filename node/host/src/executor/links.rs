@@ -1,4 +1,5 @@
-//! What a component imports of other workloads: calls of theirs, wherever they run.
+//! Links between workloads: forwards calls of a component's imports to other workloads, on whichever node
+//! they run.
 
 use crate::ingress::{self, IngressHandle};
 use orbweave_core::workload;
@@ -9,28 +10,29 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 
-/// A workload as one answers an import.
-struct Workload {
+/// A workload that serves an import of another component.
+struct LinkTarget {
     handle: IngressHandle,
     name: WorkloadName,
-    /// Guests that compute are driven by threads of their own, which know no timers.
+    /// The runtime on which calls run. Compute-bound guests run on dedicated threads, which have no timers.
     runtime: Handle,
 }
 
-/// Who answers these imports. Within a tokio runtime, which carries the calls.
-pub fn of(handle: &IngressHandle, links: &[workload::Link]) -> Vec<Link> {
+/// Creates the handlers for these imports. Must be called within a tokio runtime, on which the calls then
+/// run.
+pub fn create_links(handle: &IngressHandle, links: &[workload::Link]) -> Vec<Link> {
     let link = |link: &workload::Link| {
         let (handle, name) = (handle.clone(), link.workload.clone());
-        let answer = Arc::new(Workload { handle, name, runtime: Handle::current() });
+        let answer = Arc::new(LinkTarget { handle, name, runtime: Handle::current() });
         Link { import: link.import.clone(), answer }
     };
     links.iter().map(link).collect()
 }
 
-impl Answer for Workload {
+impl Answer for LinkTarget {
     fn call(&self, function: String, params: Vec<u8>, within: Duration) -> Answered {
         let (handle, name) = (self.handle.clone(), self.name.clone());
-        // Whoever stops waiting ends the call.
+        // Dropping the returned future aborts the call.
         let mut calls = JoinSet::new();
         calls.spawn_on(
             async move { ingress::call_encoded(&handle, &name, &function, params, within).await },
@@ -40,7 +42,7 @@ impl Answer for Workload {
             match calls.join_next().await {
                 Some(Ok(answer)) => answer.map_err(|failure| failure.to_string()),
                 Some(Err(error)) => Err(error.to_string()),
-                None => Err("nobody was asked".to_owned()),
+                None => Err("the call was not started".to_owned()),
             }
         })
     }

@@ -1,4 +1,4 @@
-//! Messages of guests: what they publish goes to the node, and what the node delivers goes to them.
+//! Guest messaging: passes published messages to the node, and delivers the node's messages to guests.
 
 use crate::inbox::{ActorHandle, Message as ActorMessage, Publisher};
 use crate::ingress::Services;
@@ -20,136 +20,140 @@ use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, oneshot};
 use tokio::task::JoinSet;
 
-/// What guests publish at once, in KiB, until it is durable; others wait.
+/// Maximum total size of published messages that are not durable yet, in KiB. Further publishers wait.
 const PUBLISHING_KIB_MAX: usize = 64 * 1024;
-/// What a short message counts as: so no more than 1,024 are on their way.
+/// Minimum size at which a message is counted, which limits the pending messages to 1,024.
 const MESSAGE_KIB_MIN: usize = 64;
 
-type Answered<T> = Result<T, MessagingError>;
+type MessagingResult<T> = Result<T, MessagingError>;
 
-/// What all guests of a node share.
+/// The messaging state that all guests of a node share.
 #[derive(Clone)]
 pub struct Messages(Arc<Shared>);
 
 struct Shared {
     actor: ActorHandle,
     services: Services,
-    room: Arc<Semaphore>,
-    /// Who waits for an answer, by the address that it comes to.
-    waiting: Mutex<BTreeMap<String, oneshot::Sender<Message>>>,
+    publish_permits: Arc<Semaphore>,
+    /// The requests that await a reply, by reply address.
+    pending_replies: Mutex<BTreeMap<String, oneshot::Sender<Message>>>,
 }
 
 impl Messages {
-    /// Nobody waits yet.
+    /// Creates the state with no pending messages or requests.
     pub fn new(actor: ActorHandle, services: Services) -> Self {
         Self(Arc::new(Shared {
             actor,
             services,
-            room: Arc::new(Semaphore::new(PUBLISHING_KIB_MAX)),
-            waiting: Mutex::default(),
+            publish_permits: Arc::new(Semaphore::new(PUBLISHING_KIB_MAX)),
+            pending_replies: Mutex::default(),
         }))
     }
 
-    /// What a workload on this node publishes by. Within a tokio runtime.
-    pub fn of(&self, workload: &WorkloadName) -> Arc<dyn Messaging> {
-        Arc::new(OfWorkload {
+    /// Creates the messaging interface for a workload on this node. Must be called within a tokio runtime.
+    pub fn for_workload(&self, workload: &WorkloadName) -> Arc<dyn Messaging> {
+        Arc::new(WorkloadMessaging {
             messages: self.clone(),
             workload: workload.clone(),
             runtime: Handle::current(),
         })
     }
 
-    /// Gives a message to its instance, in a task that reports what came of it. The node has no more
-    /// than a few on their way to each workload.
+    /// Delivers a message to its instance in a background task, which reports the outcome. The node limits
+    /// each workload to a few concurrent deliveries.
     pub fn deliver(&self, delivery: Delivery) {
         let messages = self.clone();
         tokio::spawn(async move {
             let id = delivery.id;
-            let outcome = messages.hand_over(delivery).await;
+            let outcome = messages.dispatch(delivery).await;
             messages.0.actor.input(Input::Delivered { id, outcome }).await;
         });
     }
 
-    async fn hand_over(&self, delivery: Delivery) -> Result<(), String> {
+    async fn dispatch(&self, delivery: Delivery) -> Result<(), String> {
         let Delivery { instance, workload, slot, message: id, topic, body, reply_to, .. } = delivery;
         let message = Message { topic, body, reply_to };
         if matches!(message.topic.parse::<Topic>(), Err(TopicError::Address(_))) {
-            let waits = self.waiting().remove(&message.topic);
-            // One for which nobody waits any more is done with as well.
-            let _ = waits.map(|answer| answer.send(message));
+            let waiter = self.lock_pending_replies().remove(&message.topic);
+            // A reply also counts as delivered if its requester has stopped waiting.
+            let _ = waiter.map(|sender| sender.send(message));
             return Ok(());
         }
-        let service = self.0.services.service(&workload, slot, instance).ok_or("its instance has ended")?;
+        let service = self.0.services.service(&workload, slot, instance).ok_or("its instance has stopped")?;
         let delivered = service.deliver(id.to_string(), message, service.call_time()).await;
         delivered.map_err(|error| error.to_string())
     }
 
-    fn waiting(&self) -> MutexGuard<'_, BTreeMap<String, oneshot::Sender<Message>>> {
-        self.0.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock_pending_replies(&self) -> MutexGuard<'_, BTreeMap<String, oneshot::Sender<Message>>> {
+        self.0.pending_replies.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// Where one answer comes in. Nobody waits for it once this is dropped.
-struct AnswerBox {
+/// The receiver for one reply. Dropping it unregisters the reply address.
+struct ReplyInbox {
     messages: Messages,
     address: String,
-    answer: oneshot::Receiver<Message>,
+    receiver: oneshot::Receiver<Message>,
 }
 
-impl Drop for AnswerBox {
+impl Drop for ReplyInbox {
     fn drop(&mut self) {
-        self.messages.waiting().remove(&self.address);
+        self.messages.lock_pending_replies().remove(&self.address);
     }
 }
 
-/// A workload as it publishes.
+/// The messaging interface of one workload.
 #[derive(Clone)]
-struct OfWorkload {
+struct WorkloadMessaging {
     messages: Messages,
     workload: WorkloadName,
-    /// Guests that compute are driven by threads of their own, which know no timers.
+    /// The runtime on which requests run. Compute-bound guests run on dedicated threads, which have no
+    /// timers.
     runtime: Handle,
 }
 
-impl OfWorkload {
-    async fn submit(&self, publication: Publication) -> Answered<MessageId> {
+impl WorkloadMessaging {
+    async fn submit(&self, publication: Publication) -> MessagingResult<MessageId> {
         let len = publication.body.len();
         if len > BODY_BYTES_MAX {
-            return Err(error_of(PublishError::TooLong { len }));
+            return Err(to_messaging_error(PublishError::TooLong { len }));
         }
-        let gone = || MessagingError::Unavailable("the node is stopping".to_owned());
+        let stopping = || MessagingError::Unavailable("the node is stopping".to_owned());
         let kib = len.div_ceil(1024).max(MESSAGE_KIB_MIN) as u32;
-        let room = Arc::clone(&self.messages.0.room).acquire_many_owned(kib).await.map_err(|_| gone())?;
-        let (answer, answered) = oneshot::channel();
-        let publisher = Publisher::new(answer, room);
+        let permit = Arc::clone(&self.messages.0.publish_permits)
+            .acquire_many_owned(kib)
+            .await
+            .map_err(|_| stopping())?;
+        let (reply, result) = oneshot::channel();
+        let publisher = Publisher::new(reply, permit);
         let publish = ActorMessage::Publish(Box::new(publication), publisher);
-        self.messages.0.actor.inbox().send(publish).await.map_err(|_| gone())?;
-        answered.await.map_err(|_| gone())?.map_err(error_of)
+        self.messages.0.actor.inbox().send(publish).await.map_err(|_| stopping())?;
+        result.await.map_err(|_| stopping())?.map_err(to_messaging_error)
     }
 
-    /// Its address cannot be guessed: others than whom it asked would answer.
-    fn answer_box(&self) -> Answered<AnswerBox> {
+    /// Registers a reply inbox. Its address is random, so that only recipients of the request can reply.
+    fn new_reply_inbox(&self) -> MessagingResult<ReplyInbox> {
         let number = random_bytes().map_err(|e| MessagingError::Unavailable(e.to_string()))?;
         let address = inbox(self.messages.0.actor.id(), &self.workload, u64::from_le_bytes(number));
-        let (sender, answer) = oneshot::channel();
-        self.messages.waiting().insert(address.clone(), sender);
-        Ok(AnswerBox { messages: self.messages.clone(), address, answer })
+        let (sender, receiver) = oneshot::channel();
+        self.messages.lock_pending_replies().insert(address.clone(), sender);
+        Ok(ReplyInbox { messages: self.messages.clone(), address, receiver })
     }
 
-    async fn ask(self, topic: String, body: Vec<u8>, within: Duration) -> Answered<Message> {
-        let mut answers = self.answer_box()?;
-        let mut question = Publication::new(self.workload.clone(), topic, body);
-        // Later it is of no use to anybody.
-        (question.reply_to, question.lifetime) = (Some(answers.address.clone()), within);
-        let answered = tokio::time::timeout(within, async {
-            self.submit(question).await?;
-            (&mut answers.answer).await.map_err(|_| MessagingError::Timeout(within))
+    async fn request_reply(self, topic: String, body: Vec<u8>, within: Duration) -> MessagingResult<Message> {
+        let mut replies = self.new_reply_inbox()?;
+        let mut request = Publication::new(self.workload.clone(), topic, body);
+        // The request is useless after the timeout, so it expires then.
+        (request.reply_to, request.lifetime) = (Some(replies.address.clone()), within);
+        let reply = tokio::time::timeout(within, async {
+            self.submit(request).await?;
+            (&mut replies.receiver).await.map_err(|_| MessagingError::Timeout(within))
         });
-        answered.await.unwrap_or(Err(MessagingError::Timeout(within)))
+        reply.await.unwrap_or(Err(MessagingError::Timeout(within)))
     }
 }
 
-impl Messaging for OfWorkload {
+impl Messaging for WorkloadMessaging {
     fn body_bytes_max(&self) -> usize {
         BODY_BYTES_MAX
     }
@@ -159,7 +163,7 @@ impl Messaging for OfWorkload {
         message: Message,
         urgency: Urgency,
         lifetime: Option<Duration>,
-    ) -> BoxFuture<'static, Answered<String>> {
+    ) -> BoxFuture<'static, MessagingResult<String>> {
         let this = self.clone();
         let mut publication = Publication::new(self.workload.clone(), message.topic, message.body);
         publication.reply_to = message.reply_to;
@@ -177,18 +181,18 @@ impl Messaging for OfWorkload {
         topic: String,
         body: Vec<u8>,
         within: Duration,
-    ) -> BoxFuture<'static, Answered<Message>> {
-        let asked = self.clone().ask(topic, body, within);
+    ) -> BoxFuture<'static, MessagingResult<Message>> {
+        let reply = self.clone().request_reply(topic, body, within);
         let runtime = self.runtime.clone();
-        async move { on(&runtime, asked).await }.boxed()
+        async move { run_on(&runtime, reply).await }.boxed()
     }
 }
 
-/// Does something on a runtime, for as long as somebody waits for it.
-async fn on<T: Send + 'static>(
+/// Runs a future on the given runtime, and aborts it if the caller stops waiting.
+async fn run_on<T: Send + 'static>(
     runtime: &Handle,
-    work: impl Future<Output = Answered<T>> + Send + 'static,
-) -> Answered<T> {
+    work: impl Future<Output = MessagingResult<T>> + Send + 'static,
+) -> MessagingResult<T> {
     let mut tasks = JoinSet::new();
     tasks.spawn_on(work, runtime);
     match tasks.join_next().await {
@@ -197,8 +201,8 @@ async fn on<T: Send + 'static>(
     }
 }
 
-/// The same for guests.
-fn error_of(error: PublishError) -> MessagingError {
+/// Converts a publish error into the error type for guests.
+fn to_messaging_error(error: PublishError) -> MessagingError {
     let why = error.to_string();
     match error {
         PublishError::Topic(_) => MessagingError::Topic(why),

@@ -1,5 +1,5 @@
-//! The executor: fetches components, checks, compiles and starts them, and holds
-//! the services that run here.
+//! The executor: fetches, verifies, compiles and starts components, and holds the services that run on this
+//! node.
 
 pub mod compiling;
 mod data;
@@ -13,13 +13,13 @@ pub mod reclaim;
 pub use compiling::CompileOptions;
 
 use crate::clock::wall_now;
-use crate::disk::room_for;
+use crate::disk::check_free_space;
 use crate::inbox::ActorHandle;
 use crate::ingress::{IngressHandle, Services};
 use crate::journal::Journal;
 use crate::secrets::{self, SecretsHandle};
 use data::SlotData;
-use leases::Running;
+use leases::ExclusiveInstances;
 use messaging::Messages;
 use orbweave_api::log::LogEntry;
 use orbweave_api::types;
@@ -40,14 +40,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::task::AbortHandle;
 
-/// Memory of an instance whose manifest names none.
+/// Memory limit of an instance whose manifest specifies none.
 const MEMORY_DEFAULT_BYTES: u64 = 128 << 20;
 
-/// A fetch is given up after this, and a second more for each so many bytes.
-const FETCH_TIME: Duration = Duration::from_secs(60);
+/// Base timeout of a fetch. One second is added for every `FETCH_BYTES_PER_S_MIN` bytes.
+const FETCH_BASE_TIMEOUT: Duration = Duration::from_secs(60);
 const FETCH_BYTES_PER_S_MIN: u64 = 64 * 1024;
-/// Calls under way are waited for so long when the node stops.
-const FINISH: Duration = Duration::from_secs(10);
+/// Maximum time to wait for calls in progress when the node stops.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The parts of the node that replicas use.
 #[derive(Clone)]
@@ -64,123 +64,129 @@ pub struct ReplicaContext {
     pub blob_dir: PathBuf,
 }
 
-/// Starts and stops what the node decided to run.
+/// Starts and stops instances as the node directs.
 pub struct Executor {
     runtime: Arc<Runtime>,
     handle: ReplicaContext,
     starting: BTreeMap<InstanceId, (AbortHandle, Arc<AtomicBool>)>,
-    exclusive: Running,
+    exclusive: ExclusiveInstances,
     messages: Messages,
 }
 
-/// What an instance is given beside its own.
-type Given = (Running, Messages, Providers, Arc<Uses>);
+/// The shared resources and grants that an instance is started with.
+type InstanceResources = (ExclusiveInstances, Messages, Providers, Arc<Uses>);
 
 impl Executor {
-    /// Nothing runs yet.
+    /// Creates an executor with no running instances.
     pub fn new(
         runtime: Arc<Runtime>,
         handle: ReplicaContext,
-        (exclusive, messages): (Running, Messages),
+        (exclusive, messages): (ExclusiveInstances, Messages),
     ) -> Self {
         Self { runtime, handle, starting: BTreeMap::new(), exclusive, messages }
     }
 
-    /// Brings a component here, unless it is.
+    /// Fetches a component unless it is already stored locally.
     pub fn fetch(&self, hash: Hash, size: u64, providers: Vec<NodeId>) {
         let handle = self.handle.clone();
         tokio::spawn(async move {
-            let outcome = bring(&handle, hash, size, &providers).await;
+            let outcome = fetch_component(&handle, hash, size, &providers).await;
             handle.actor.input(Input::Blob { hash, outcome }).await;
         });
     }
 
-    /// Compiles a component that is here; what comes of it is in the cache.
+    /// Compiles a locally stored component in advance, and caches the result.
     pub fn prepare(&self, release: Release) {
         let (runtime, handle) = (Arc::clone(&self.runtime), self.handle.clone());
         tokio::spawn(async move {
-            // A failure shows when it is started in earnest, with its reason.
+            // A failure is reported with its reason when the component is actually started.
             if let Err(why) = load(&runtime, &handle.net, &release).await {
-                tracing::warn!(%why, "a component could not be compiled ahead");
+                tracing::warn!(%why, "cannot precompile a component");
             }
         });
     }
 
-    /// Runs a component that is here, which may use this.
+    /// Starts an instance of a locally stored component, with access to the resources in `uses`.
     pub fn start(&mut self, start: Start, uses: Arc<Uses>) {
         self.starting.retain(|_, (task, _)| !task.is_finished());
         let instance = start.instance;
         let (runtime, handle) = (Arc::clone(&self.runtime), self.handle.clone());
         let running = self.exclusive.clone();
-        // Now, and not once it is compiled: by then a later record may have granted something else.
+        // Grant before compiling, because a later record may have changed the grants by the time compilation
+        // ends.
         let providers = handle.providers.grant(start.workload.as_str(), &uses);
-        let given = (running.clone(), self.messages.clone(), providers, uses);
+        let resources = (running.clone(), self.messages.clone(), providers, uses);
         let stopped = Arc::new(AtomicBool::new(false));
         let stop = Arc::clone(&stopped);
         let task = tokio::spawn(async move {
             let (workload, path) = (start.workload.clone(), start.health.clone());
-            let reason = match run(&runtime, &handle, start, &stopped, &given).await {
+            let reason = match start_instance(&runtime, &handle, start, &stopped, &resources).await {
                 Ok(service) => {
-                    report(&handle, instance, ExecutorEvent::Running).await;
+                    report_event(&handle, instance, ExecutorEvent::Running).await;
                     let Some(path) = path else { return };
-                    let reason = health::until_it_fails(&service, &workload, &path).await;
+                    let reason = health::monitor_until_failure(&service, &workload, &path).await;
                     handle.services.remove_service(instance);
                     reason
                 }
                 Err(reason) => reason,
             };
-            running.end(instance);
-            report(&handle, instance, ExecutorEvent::Failed { reason }).await;
+            running.stop(instance);
+            report_event(&handle, instance, ExecutorEvent::Failed { reason }).await;
         });
         self.starting.insert(instance, (task.abort_handle(), stop));
     }
 
-    /// Ends an instance. Calls under way finish on their own, but those of exclusive work: another
-    /// node may run it from now on.
+    /// Stops an instance. Calls in progress run to completion, except those of exclusive work, which another
+    /// node may start running immediately.
     pub fn stop(&mut self, instance: InstanceId) {
         if let Some((task, stop)) = self.starting.remove(&instance) {
             stop.store(true, Ordering::SeqCst);
             task.abort();
         }
         self.handle.services.remove_service(instance);
-        self.exclusive.end(instance);
+        self.exclusive.stop(instance);
     }
 
-    /// Ends all, once calls under way are answered or had their time.
+    /// Stops all instances, and waits until calls in progress complete or time out.
     pub async fn finish(&mut self) {
         self.stop_all();
-        let _ = tokio::time::timeout(FINISH, self.runtime.finish()).await;
+        let _ = tokio::time::timeout(SHUTDOWN_TIMEOUT, self.runtime.finish()).await;
     }
 
     fn stop_all(&mut self) {
-        // Nobody watches their leases any more.
+        // The instances' leases are not monitored after this point.
         for (_, (task, stop)) in std::mem::take(&mut self.starting) {
             stop.store(true, Ordering::SeqCst);
             task.abort();
         }
-        self.exclusive.end_all();
+        self.exclusive.stop_all();
         self.handle.services.remove_all_services();
     }
 }
 
-async fn bring(handle: &ReplicaContext, hash: Hash, size: u64, providers: &[NodeId]) -> Result<(), String> {
+async fn fetch_component(
+    handle: &ReplicaContext,
+    hash: Hash,
+    size: u64,
+    providers: &[NodeId],
+) -> Result<(), String> {
     if let Ok(true) = handle.net.has_blob(hash).await {
         return Ok(());
     }
-    room_for(&handle.blob_dir, size)?;
-    // What arrived is kept, so a slow fetch goes on from there next time.
-    let patience = FETCH_TIME + Duration::from_secs(size / FETCH_BYTES_PER_S_MIN);
-    match tokio::time::timeout(patience, handle.net.fetch_blob(hash, size, providers)).await {
+    check_free_space(&handle.blob_dir, size)?;
+    // Received data is kept, so the next attempt resumes a slow fetch.
+    let time_limit = FETCH_BASE_TIMEOUT + Duration::from_secs(size / FETCH_BYTES_PER_S_MIN);
+    match tokio::time::timeout(time_limit, handle.net.fetch_blob(hash, size, providers)).await {
         Ok(fetched) => fetched.map_err(|e| e.to_string()),
-        Err(_) => Err(format!("it was not here after {} s", patience.as_secs())),
+        Err(_) => Err(format!("the fetch timed out after {} s", time_limit.as_secs())),
     }
 }
 
-async fn report(handle: &ReplicaContext, instance: InstanceId, event: ExecutorEvent) {
+async fn report_event(handle: &ReplicaContext, instance: InstanceId, event: ExecutorEvent) {
     handle.actor.input(Input::Executor { instance, event }).await;
 }
 
-/// The bytes are checked against the release, the compiled code against its MAC.
+/// Loads a component. Verifies its bytes against the release, and compiled code against its MAC.
 pub async fn load(runtime: &Runtime, net: &Net, release: &Release) -> Result<Loaded, String> {
     let hash = release.statement().blake3;
     let bytes = net.blob(hash).await.map_err(|e| format!("cannot read component {}: {e}", hash.short()))?;
@@ -195,52 +201,53 @@ pub async fn load(runtime: &Runtime, net: &Net, release: &Release) -> Result<Loa
         .await
         .map_err(|e| e.to_string())?;
     let component = checked.map_err(|e| e.to_string())?;
-    runtime.load(&component).await.map_err(|e| compiling::explained(&e))
+    runtime.load(&component).await.map_err(|e| compiling::format_load_error(&e))
 }
 
-/// Every step checks for itself; the imports are checked against what is granted.
-async fn run(
+/// Loads and starts an instance. Each step does its own validation; imports are checked against the grants.
+async fn start_instance(
     runtime: &Arc<Runtime>,
     handle: &ReplicaContext,
     start: Start,
     stopped: &AtomicBool,
-    (exclusive, messages, providers, uses): &Given,
+    (exclusive, messages, providers, uses): &InstanceResources,
 ) -> Result<Service, String> {
     let loaded = load(runtime, &handle.net, &start.release).await?;
     let compiled = ExecutorEvent::Compiled { cached: loaded.from_cache(), took: loaded.compile_time() };
-    report(handle, start.instance, compiled).await;
+    report_event(handle, start.instance, compiled).await;
 
     let limits = InstanceLimits {
         memory_bytes: if start.memory_bytes == 0 { MEMORY_DEFAULT_BYTES } else { start.memory_bytes },
         call_time: if start.call_time.is_zero() { Duration::from_secs(30) } else { start.call_time },
         concurrent: start.concurrency.clamp(1, orbweave_wasm::limit::INSTANCES_MAX),
     };
-    // Whoever may run elsewhere at the same time has no data of its own.
+    // Only exclusive work has slot data, because other replicas may also be running on another node.
     let data = start.exclusive.then(|| {
         let (inbox, workload) = (handle.actor.inbox().clone(), start.workload.clone());
         Arc::new(SlotData { inbox, workload, slot: start.slot }) as Arc<dyn Data>
     });
-    let links = links::of(&handle.ingress, &start.links);
+    let links = links::create_links(&handle.ingress, &start.links);
     let mut bindings = HostBindings::default();
     (bindings.links, bindings.data) = (&links, data);
-    // Which topics it may use, the node says message by message: that changes while it runs.
-    bindings.messaging = Some(messages.of(&start.workload));
+    // The node authorizes topics for each message, because the permissions can change while the instance
+    // runs.
+    bindings.messaging = Some(messages.for_workload(&start.workload));
     bindings.providers = providers.clone();
     let pins = secrets::for_replica(&handle.secrets, uses).await?;
     let service = runtime
         .start_with(&loaded, limits, start.env.clone(), Arc::new(|_| {}), bindings)
         .map_err(|e| e.to_string())?;
     service.unpack().await?;
-    // Byte for byte. Nothing of it runs before it is called.
+    // Capture output byte for byte. No guest code runs before the first call.
     service.log_to(log_sink(handle, &start, pins));
     if start.exclusive {
-        let ends = service.clone();
-        if !exclusive.insert(start.instance, move || ends.end()) {
-            return Err("its lease was over before it ran".to_owned());
+        let to_end = service.clone();
+        if !exclusive.insert(start.instance, move || to_end.end()) {
+            return Err("its lease expired before it started".to_owned());
         }
-        // As below: whoever stopped it either saw it, or is seen now.
+        // As below: a concurrent stop either saw the inserted instance, or its flag is visible here.
         if stopped.load(Ordering::SeqCst) {
-            exclusive.end(start.instance);
+            exclusive.stop(start.instance);
             return Err("it was stopped".to_owned());
         }
     }
@@ -248,16 +255,17 @@ async fn run(
         health::check(&service, &start.workload, path).await?;
     }
     handle.services.add_service(start.workload, start.slot, start.instance, service.clone());
-    // An abort cannot reach between the last await and here: whoever stopped it
-    // either saw the service, or is seen now.
+    // An abort cannot take effect between the last await and this point. A concurrent stop either saw the
+    // service, or its flag is visible here.
     if stopped.load(Ordering::SeqCst) {
         handle.services.remove_service(start.instance);
-        exclusive.end(start.instance);
+        exclusive.stop(start.instance);
     }
     Ok(service)
 }
 
-/// It lives as long as the service, and so keeps the secrets that it hides.
+/// Creates the sink for a service's log output. The sink lives as long as the service, and holds `pins` to
+/// retain the secrets that it redacts.
 fn log_sink(handle: &ReplicaContext, start: &Start, pins: impl Send + Sync + 'static) -> LogChunkSink {
     let (handle, workload, instance) = (handle.clone(), start.workload.clone(), start.instance);
     Arc::new(move |mut chunk| {

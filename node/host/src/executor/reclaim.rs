@@ -1,7 +1,7 @@
 //! Background tasks that delete unused blobs and compiled components, and fetch the blobs that this node lacks.
 //! The core decides which blobs are live.
 
-use crate::disk::room_for;
+use crate::disk::check_free_space;
 use crate::inbox::ActorHandle;
 use crate::ingress::Routes;
 use orbweave_core::Node;
@@ -14,14 +14,15 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::time::{sleep, timeout};
 
-/// How long unreferenced data stays, unless `--reclaim-after` is given.
+/// Default time for which unreferenced data is retained, unless `--reclaim-after` is given.
 pub const GRACE_DEFAULT: Duration = Duration::from_secs(3_600);
-/// The limits of the time between two collections.
-const COLLECT_EVERY: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(60));
-/// The limits of the time between two checks for missing blobs.
-const CHECK_EVERY: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(5));
-/// The delay after a failed fetch, doubling. A zone in which no node has a component retries forever.
-const RETRY_AFTER: Backoff = Backoff { first: Duration::from_secs(1), longest: Duration::from_secs(600) };
+/// Minimum and maximum interval between garbage collections.
+const COLLECT_INTERVAL_RANGE: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(60));
+/// Minimum and maximum interval between checks for missing blobs.
+const CHECK_INTERVAL_RANGE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(5));
+/// Initial and maximum delay after a failed fetch. The delay doubles each time. A zone in which no node has a
+/// component retries forever.
+const RETRY_DELAY_RANGE: Backoff = Backoff { initial: Duration::from_secs(1), max: Duration::from_secs(600) };
 
 /// The blob store, and the sources that decide which blobs it should have.
 pub struct Reclaimer {
@@ -46,7 +47,7 @@ pub fn start(handle: Reclaimer, runtime: Arc<Runtime>, grace: Duration) {
 async fn collect(handle: &Reclaimer, runtime: Arc<Runtime>, grace: Duration) -> Option<()> {
     let started = Instant::now();
     loop {
-        sleep((grace / 4).clamp(COLLECT_EVERY.0, COLLECT_EVERY.1)).await;
+        sleep((grace / 4).clamp(COLLECT_INTERVAL_RANGE.0, COLLECT_INTERVAL_RANGE.1)).await;
         let live = handle.actor.ask(Node::live_blobs).await?;
         match handle.net.collect_blobs(&live, grace).await {
             Ok(0) => {}
@@ -60,7 +61,7 @@ async fn collect(handle: &Reclaimer, runtime: Arc<Runtime>, grace: Duration) -> 
     }
 }
 
-/// When a failed fetch is retried.
+/// The retry schedule of a failed fetch.
 struct Retry {
     at: Instant,
     delay: Duration,
@@ -75,7 +76,7 @@ async fn replenish(handle: &Reclaimer) -> Option<()> {
     changes.mark_changed();
     loop {
         // Routes change with workloads and members, and periodically.
-        let wait = if retries.is_empty() { CHECK_EVERY.1 } else { Duration::ZERO };
+        let wait = if retries.is_empty() { CHECK_INTERVAL_RANGE.1 } else { Duration::ZERO };
         if timeout(wait, changes.changed()).await.is_ok() {
             let current: Vec<NodeId>;
             (spares, current) =
@@ -100,13 +101,14 @@ async fn replenish(handle: &Reclaimer) -> Option<()> {
             let failed_before = retries.remove(&hash);
             if let Err(error) = fetch(handle, hash, size, &from).await {
                 tracing::debug!(error, "cannot fetch blob {}", hash.short());
-                let delay = failed_before.map_or(RETRY_AFTER.first, |retry| RETRY_AFTER.next(retry.delay));
+                let delay = failed_before
+                    .map_or(RETRY_DELAY_RANGE.initial, |retry| RETRY_DELAY_RANGE.next(retry.delay));
                 retries.insert(hash, Retry { at: Instant::now() + delay, delay });
             } else {
                 present.insert(hash);
             }
         }
-        sleep(CHECK_EVERY.0).await;
+        sleep(CHECK_INTERVAL_RANGE.0).await;
     }
 }
 
@@ -114,6 +116,6 @@ async fn fetch(handle: &Reclaimer, hash: Hash, size: u64, providers: &[NodeId]) 
     if handle.net.has_blob(hash).await.map_err(|e| e.to_string())? {
         return Ok(());
     }
-    room_for(&handle.blob_dir, size)?;
+    check_free_space(&handle.blob_dir, size)?;
     handle.net.fetch_blob(hash, size, providers).await.map_err(|e| e.to_string())
 }

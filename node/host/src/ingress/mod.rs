@@ -1,4 +1,4 @@
-//! The ingress over the running node: its ports, its streams, its services, its routes.
+//! Connects the ingress to the running node's ports, streams, services and routes.
 
 mod routes;
 mod services;
@@ -38,20 +38,20 @@ impl IngressHandle {
     }
 }
 
-/// The ports of a node's ingress.
+/// The listeners and proxy settings of a node's ingress.
 pub struct Front {
-    /// In the clear.
+    /// The listener for plain HTTP.
     pub http: TcpListener,
-    /// With the operator's certificate, if there is one.
+    /// The HTTPS listener and the operator's certificate, if configured.
     pub https: Option<(TcpListener, Tls)>,
-    /// Whose word about a client counts.
+    /// Proxies whose forwarding headers are trusted.
     pub proxies: TrustedProxies,
 }
 
 /// Serves all ports until the node stops; then requests may finish.
 pub async fn serve_front(handle: IngressHandle, front: Front) {
     let Front { http, https, proxies } = front;
-    first_routes(&handle).await;
+    wait_for_initial_routes(&handle).await;
     let in_clear = Door { proxies: proxies.clone(), ..Door::default() };
     let in_clear = listener::serve(handle.clone(), http, in_clear, handle.0.actor.stopped());
     let Some((https, tls)) = https else { return in_clear.await };
@@ -62,8 +62,9 @@ pub async fn serve_front(handle: IngressHandle, front: Front) {
     renewing.abort();
 }
 
-/// Waits for the route table that the node builds from its disk. The empty table before it would yield 404.
-async fn first_routes(handle: &IngressHandle) {
+/// Waits for the first route table, which the node builds from its disk. Until then the table is empty, and
+/// requests would get 404.
+async fn wait_for_initial_routes(handle: &IngressHandle) {
     let mut versions = handle.route_changes();
     tokio::select! {
         _ = versions.wait_for(|version| *version > 0) => {}
@@ -79,14 +80,15 @@ pub async fn call(
     wave_args: &str,
     deadline: Duration,
 ) -> Result<(String, NodeId), CallFailure> {
-    first_routes(handle).await;
+    wait_for_initial_routes(handle).await;
     let args = Values::Wave(wave_args.to_owned());
     let Called { result, node } = invoke::call(handle, workload, function, &args, deadline).await?;
     match result {
         Values::Wave(text) => Ok((text, node)),
-        Values::Encoded(_) => {
-            Err(CallFailure::Broken { node, why: "it answered in another encoding".to_owned() })
-        }
+        Values::Encoded(_) => Err(CallFailure::Broken {
+            node,
+            why: "the response uses a different encoding than the request".to_owned(),
+        }),
     }
 }
 
@@ -102,9 +104,10 @@ pub async fn call_encoded(
     let Called { result, node } = invoke::call(handle, workload, function, &args, deadline).await?;
     match result {
         Values::Encoded(bytes) => Ok(bytes),
-        Values::Wave(_) => {
-            Err(CallFailure::Broken { node, why: "it answered in another encoding".to_owned() })
-        }
+        Values::Wave(_) => Err(CallFailure::Broken {
+            node,
+            why: "the response uses a different encoding than the request".to_owned(),
+        }),
     }
 }
 

@@ -29,26 +29,26 @@ impl Services {
         &self.0.traffic
     }
 
-    /// A service of this workload that runs here, in turn where there are several.
+    /// Returns a local service of this workload, in round-robin order if there are several.
     pub fn local_service(&self, workload: &WorkloadName) -> Option<Service> {
         let services = self.0.services.load();
         let first = (workload.clone(), 0);
-        let mut mine = services.range(first..).take_while(|((name, _), _)| name == workload);
-        let count = mine.clone().count() as u64;
+        let mut matching = services.range(first..).take_while(|((name, _), _)| name == workload);
+        let count = matching.clone().count() as u64;
         if count < 2 {
-            return mine.next().map(|(_, (_, service))| service.clone());
+            return matching.next().map(|(_, (_, service))| service.clone());
         }
-        let turn = self.0.next_service.fetch_add(1, Ordering::Relaxed) % count;
-        mine.nth(turn as usize).map(|(_, (_, service))| service.clone())
+        let index = self.0.next_service.fetch_add(1, Ordering::Relaxed) % count;
+        matching.nth(index as usize).map(|(_, (_, service))| service.clone())
     }
 
-    /// What can be called of a workload that runs here.
+    /// Returns the functions that a workload exports, if it runs on this node.
     pub fn functions(&self, workload: &WorkloadName) -> Vec<String> {
         let service = self.local_service(workload);
         service.iter().flat_map(|service| &service.exports().functions).map(ToString::to_string).collect()
     }
 
-    /// A service runs now.
+    /// Registers a running service.
     pub fn add_service(&self, workload: WorkloadName, slot: u32, instance: InstanceId, service: Service) {
         self.traffic().service_started(&workload);
         self.0.services.rcu(|services| {
@@ -58,7 +58,7 @@ impl Services {
         });
     }
 
-    /// A service takes no more calls.
+    /// Removes a service, so that it receives no more calls.
     pub fn remove_service(&self, instance: InstanceId) {
         self.0.services.rcu(|services| {
             let mut services = BTreeMap::clone(services);
@@ -67,12 +67,12 @@ impl Services {
         });
     }
 
-    /// All services ended.
+    /// Removes all services.
     pub fn remove_all_services(&self) {
         self.0.services.store(Arc::default());
     }
 
-    /// The service of one instance, while it runs.
+    /// Returns the service of the given instance, if it is running.
     pub fn service(&self, workload: &WorkloadName, slot: u32, instance: InstanceId) -> Option<Service> {
         let services = self.0.services.load();
         let (running, service) = services.get(&(workload.clone(), slot))?;

@@ -29,15 +29,15 @@ impl EventLog {
 
     /// Returns the retained events, and a receiver of later ones.
     pub fn listen(&self) -> (Vec<Event>, broadcast::Receiver<Event>) {
-        self.events.listen(|_| true)
+        self.events.subscribe(|_| true)
     }
 
     /// Keeps an event of the node and tells those who listen.
     pub fn record(&self, event: event::Event) {
-        self.keep(from_core(wall_now().0, self.id, event));
+        self.push_event(from_core(wall_now().0, self.id, event));
     }
 
-    pub fn keep(&self, event: Event) {
+    pub fn push_event(&self, event: Event) {
         match &event.cause {
             Some(cause) => tracing::info!(kind = %event.kind, %cause, "{}", event.text),
             None => tracing::info!(kind = %event.kind, "{}", event.text),
@@ -49,23 +49,23 @@ impl EventLog {
     pub fn peer_refused(&self, peer: Option<NodeId>, reason: String) {
         let mut event = Event::new(wall_now().0, self.id, EventKind::PeerRefused, "a peer was refused");
         (event.about, event.cause) = (peer, Some(reason));
-        self.keep(event);
+        self.push_event(event);
     }
 
     /// The events that are kept and pass, oldest first.
     pub fn events_that(&self, pass: impl Fn(&Event) -> bool) -> Vec<Event> {
-        self.events.listen(pass).0
+        self.events.subscribe(pass).0
     }
 
     /// Something begins to be wrong with this node.
     pub fn found(&self, finding: &Finding) {
         let mut event = Event::new(wall_now().0, self.id, EventKind::Trouble, finding.what.clone());
-        event.cause = finding.fix.as_ref().map(|fix| format!("to mend it: {fix}"));
-        self.keep(event);
+        event.cause = finding.fix.as_ref().map(|fix| format!("to fix it: {fix}"));
+        self.push_event(event);
     }
 
     /// Records an event of the ingress.
-    pub fn traffic_event(&self, event: TrafficEvent) {
+    pub fn record_traffic_event(&self, event: TrafficEvent) {
         let event = match event {
             TrafficEvent::Retried { workload, from, to, why } => Event {
                 workload: Some(workload),
@@ -75,7 +75,7 @@ impl EventLog {
                     wall_now().0,
                     self.id,
                     EventKind::RequestRetried,
-                    format!("a request went from {} to {}", from.short(), to.short()),
+                    format!("a request to {} was retried on {}", from.short(), to.short()),
                 )
             },
             TrafficEvent::FirstAnswer { workload } => Event {
@@ -84,15 +84,15 @@ impl EventLog {
                     wall_now().0,
                     self.id,
                     EventKind::AnsweredFirstRequest,
-                    format!("{workload} answered for the first time here"),
+                    format!("{workload} sent its first response on this node"),
                 )
             },
         };
-        self.keep(event);
+        self.push_event(event);
     }
 }
 
-/// A core event with its time and place.
+/// Converts a core event into an API event with a timestamp and a node ID.
 fn from_core(at_ms: u64, node: NodeId, event: event::Event) -> Event {
     use event::EventKind as K;
     let kind = match event.kind {

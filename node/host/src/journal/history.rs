@@ -1,40 +1,40 @@
-//! The last so many of something, and those that follow, for whoever listens.
+//! A bounded history of recent items, with subscriptions to new ones.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, PoisonError};
 use tokio::sync::broadcast;
 
-/// A bounded memory with listeners. A listener that is too slow misses some.
+/// A ring buffer with subscribers. A subscriber that is too slow misses items.
 pub struct History<T> {
-    last: Mutex<VecDeque<T>>,
-    keep: usize,
+    recent: Mutex<VecDeque<T>>,
+    capacity: usize,
     sender: broadcast::Sender<T>,
 }
 
 impl<T: Clone> History<T> {
-    /// Keeps the last `keep`.
-    pub fn new(keep: usize) -> Self {
+    /// Creates a history that retains the given number of items.
+    pub fn new(capacity: usize) -> Self {
         Self {
-            last: Mutex::new(VecDeque::with_capacity(keep)),
-            keep,
-            sender: broadcast::channel(keep.max(1)).0,
+            recent: Mutex::new(VecDeque::with_capacity(capacity)),
+            capacity,
+            sender: broadcast::channel(capacity.max(1)).0,
         }
     }
 
-    /// Adds one.
+    /// Appends an item and sends it to subscribers. Evicts the oldest item if the history is full.
     pub fn push(&self, item: T) {
-        let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
-        if last.len() == self.keep {
-            last.pop_front();
+        let mut recent = self.recent.lock().unwrap_or_else(PoisonError::into_inner);
+        if recent.len() == self.capacity {
+            recent.pop_front();
         }
-        last.push_back(item.clone());
-        // Sent under the lock, so that whoever begins to listen misses none and sees none twice.
+        recent.push_back(item.clone());
+        // Send under the lock, so that a new subscriber receives every item exactly once.
         let _ = self.sender.send(item);
     }
 
-    /// Those that are kept and pass, oldest first, and all that follow.
-    pub fn listen(&self, passes: impl Fn(&T) -> bool) -> (Vec<T>, broadcast::Receiver<T>) {
-        let last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
-        (last.iter().filter(|item| passes(item)).cloned().collect(), self.sender.subscribe())
+    /// Returns the retained items that match the predicate, oldest first, and a receiver for all later items.
+    pub fn subscribe(&self, predicate: impl Fn(&T) -> bool) -> (Vec<T>, broadcast::Receiver<T>) {
+        let recent = self.recent.lock().unwrap_or_else(PoisonError::into_inner);
+        (recent.iter().filter(|item| predicate(item)).cloned().collect(), self.sender.subscribe())
     }
 }

@@ -1,5 +1,5 @@
-//! What guests wrote lately. It is bounded in bytes, and where there is no more room the workload that
-//! has most of it loses its oldest lines: a chatty one takes none of the others'.
+//! A buffer of recent guest logs, limited in bytes. When the buffer is full, the workload that uses the most
+//! space loses its oldest lines, so a verbose workload does not evict the lines of others.
 
 use orbweave_api::log::LogEntry;
 use orbweave_api::types::{LogLine, LogStream};
@@ -8,103 +8,106 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Mutex, PoisonError};
 use tokio::sync::broadcast;
 
-/// Lines that wait for a listener; one that is slower misses some, and is told.
-const LISTENERS_BEHIND_MAX: usize = 4_096;
+/// Maximum number of lines queued for a subscriber. A slower subscriber misses lines, and is notified.
+const SUBSCRIBER_LAG_MAX: usize = 4_096;
 
-/// A bounded memory of lines, with listeners.
+/// A bounded buffer of log lines, with subscribers.
 pub struct Journal {
-    kept: Mutex<Kept>,
+    retained: Mutex<RetainedLogs>,
     bytes_max: usize,
     sender: broadcast::Sender<LogEntry>,
 }
 
 #[derive(Default)]
-struct Kept {
-    by_workload: BTreeMap<WorkloadName, Shelf>,
+struct RetainedLogs {
+    by_workload: BTreeMap<WorkloadName, WorkloadLog>,
     bytes: usize,
     count: u64,
 }
 
-/// The lines of one workload, each with its place among all.
+/// The log lines of one workload, each with its sequence number among all lines.
 #[derive(Default)]
-struct Shelf {
+struct WorkloadLog {
     entries: VecDeque<(u64, LogEntry)>,
     bytes: usize,
-    forgotten: u64,
+    evicted_lines: u64,
 }
 
 impl Journal {
-    /// Keeps about so many bytes.
+    /// Creates a buffer that retains about `bytes_max` bytes.
     pub fn new(bytes_max: usize) -> Self {
-        let sender = broadcast::channel(LISTENERS_BEHIND_MAX).0;
-        Self { kept: Mutex::default(), bytes_max, sender }
+        let sender = broadcast::channel(SUBSCRIBER_LAG_MAX).0;
+        Self { retained: Mutex::default(), bytes_max, sender }
     }
 
-    /// Adds one.
+    /// Appends a log entry and sends it to subscribers.
     pub fn push(&self, entry: LogEntry) {
-        let mut kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
-        let (size, count) = (entry.size(), kept.count);
-        kept.count += 1;
-        kept.bytes += size;
-        let shelf = kept.by_workload.entry(entry.line.workload.clone()).or_default();
-        shelf.bytes += size;
-        shelf.entries.push_back((count, entry.clone()));
-        if kept.bytes > self.bytes_max {
-            // Some more than is needed, so that not each line has to look for room.
-            kept.shrink_to(self.bytes_max - self.bytes_max / 8);
+        let mut retained = self.retained.lock().unwrap_or_else(PoisonError::into_inner);
+        let (size, count) = (entry.size(), retained.count);
+        retained.count += 1;
+        retained.bytes += size;
+        let log = retained.by_workload.entry(entry.line.workload.clone()).or_default();
+        log.bytes += size;
+        log.entries.push_back((count, entry.clone()));
+        if retained.bytes > self.bytes_max {
+            // Evict more than necessary, so that not every line causes an eviction.
+            retained.shrink_to(self.bytes_max - self.bytes_max / 8);
         }
-        // Sent under the lock, so that whoever begins to listen misses none and sees none twice.
+        // Send under the lock, so that a new subscriber receives every line exactly once.
         let _ = self.sender.send(entry);
     }
 
-    /// Those that are kept of one workload, or of all, oldest first, and all that follow. Where older
-    /// ones were forgotten, a line of the host says so.
-    pub fn listen(&self, workload: Option<&WorkloadName>) -> (Vec<LogEntry>, broadcast::Receiver<LogEntry>) {
-        let kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
+    /// Returns the retained lines of one workload or of all, oldest first, and a receiver for all later
+    /// lines. If older lines were evicted, a line from the host reports that.
+    pub fn subscribe(
+        &self,
+        workload: Option<&WorkloadName>,
+    ) -> (Vec<LogEntry>, broadcast::Receiver<LogEntry>) {
+        let retained = self.retained.lock().unwrap_or_else(PoisonError::into_inner);
         let mut entries = Vec::new();
-        for (name, shelf) in &kept.by_workload {
+        for (name, log) in &retained.by_workload {
             if workload.is_some_and(|workload| workload != name) {
                 continue;
             }
-            if let Some((at, first)) = shelf.entries.front().filter(|_| shelf.forgotten > 0) {
-                let text = format!("{} earlier lines are not remembered any more", shelf.forgotten);
-                entries.push((*at, notice(&first.line, text)));
+            if let Some((at, first)) = log.entries.front().filter(|_| log.evicted_lines > 0) {
+                let text = format!("{} earlier lines were discarded", log.evicted_lines);
+                entries.push((*at, host_notice(&first.line, text)));
             }
-            entries.extend(shelf.entries.iter().cloned());
+            entries.extend(log.entries.iter().cloned());
         }
-        // The word on what was forgotten stands before the line that has its place.
+        // The sort is stable, so an eviction notice precedes the line with the same sequence number.
         entries.sort_by_key(|(at, _)| *at);
         (entries.into_iter().map(|(_, entry)| entry).collect(), self.sender.subscribe())
     }
 }
 
-impl Kept {
+impl RetainedLogs {
     fn shrink_to(&mut self, bytes: usize) {
         while self.bytes > bytes {
-            let Some(shelf) = self.by_workload.values_mut().max_by_key(|shelf| shelf.bytes) else { return };
-            // Down to half at most: then another one may have more.
-            let least = shelf.bytes / 2;
-            while self.bytes > bytes && shelf.bytes > least {
-                let Some((_, entry)) = shelf.entries.pop_front() else { return };
+            let Some(log) = self.by_workload.values_mut().max_by_key(|log| log.bytes) else { return };
+            // Evict at most half, because another workload may then use more space.
+            let floor = log.bytes / 2;
+            while self.bytes > bytes && log.bytes > floor {
+                let Some((_, entry)) = log.entries.pop_front() else { return };
                 let mut size = entry.size();
                 if entry.continues {
-                    // The rest of its line would pass for the whole of it.
+                    // Also evict the line's other chunks, which would look like a complete line.
                     let is_rest = |other: &LogEntry| other.piece_of == entry.piece_of;
-                    let rest = shelf.entries.iter().filter(|(_, other)| is_rest(other));
+                    let rest = log.entries.iter().filter(|(_, other)| is_rest(other));
                     size += rest.map(|(_, other)| other.size()).sum::<usize>();
-                    shelf.entries.retain(|(_, other)| !is_rest(other));
+                    log.entries.retain(|(_, other)| !is_rest(other));
                 }
-                shelf.bytes -= size;
+                log.bytes -= size;
                 self.bytes -= size;
-                shelf.forgotten += 1;
+                log.evicted_lines += 1;
             }
         }
     }
 }
 
-/// A line of the host beside one of a guest.
-pub fn notice(beside: &LogLine, text: String) -> LogEntry {
-    LogLine { stream: LogStream::Host, text, ..beside.clone() }.into()
+/// Creates a log line from the host with the same metadata as the given guest line.
+pub fn host_notice(guest_line: &LogLine, text: String) -> LogEntry {
+    LogLine { stream: LogStream::Host, text, ..guest_line.clone() }.into()
 }
 
 #[cfg(test)]
@@ -129,25 +132,25 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_chatty_workload_forgets_its_own_lines_and_says_so() {
+    async fn verbose_workload_evicts_only_its_own_lines_with_a_notice() {
         let journal = Journal::new(100 * entry("chatty", "1000").size());
         journal.push(entry("quiet", "first"));
-        let (_, mut follows) = journal.listen(None);
+        let (_, mut receiver) = journal.subscribe(None);
         for n in 1_000..3_000 {
             journal.push(entry("chatty", &n.to_string()));
         }
         journal.push(entry("quiet", "last"));
-        let (quiet, _) = journal.listen(Some(&"quiet".parse().unwrap()));
+        let (quiet, _) = journal.subscribe(Some(&"quiet".parse().unwrap()));
         assert_eq!(texts(&quiet), ["first", "last"]);
-        let (chatty, _) = journal.listen(Some(&"chatty".parse().unwrap()));
+        let (chatty, _) = journal.subscribe(Some(&"chatty".parse().unwrap()));
         let lines = chatty.len() - 1;
         assert!((80..100).contains(&lines), "{lines}");
-        let forgotten = format!("{} earlier lines are not remembered any more", 2_000 - lines);
-        assert_eq!(texts(&chatty)[..2], [&forgotten, &(3_000 - lines).to_string()]);
+        let eviction_notice = format!("{} earlier lines were discarded", 2_000 - lines);
+        assert_eq!(texts(&chatty)[..2], [&eviction_notice, &(3_000 - lines).to_string()]);
         assert_eq!((chatty[0].line.stream, texts(&chatty)[lines]), (LogStream::Host, "2999"));
-        let (all, _) = journal.listen(None);
+        let (all, _) = journal.subscribe(None);
         assert_eq!(all.len(), quiet.len() + chatty.len());
         assert_eq!((texts(&all)[0], texts(&all)[all.len() - 1]), ("first", "last"));
-        assert_eq!(follows.recv().await.unwrap().line.text, "1000");
+        assert_eq!(receiver.recv().await.unwrap().line.text, "1000");
     }
 }

@@ -5,7 +5,7 @@ mod history;
 mod logs;
 
 pub use events::EventLog;
-pub use logs::{Journal, notice};
+pub use logs::{Journal, host_notice};
 
 use arc_swap::ArcSwapOption;
 use std::sync::Arc;

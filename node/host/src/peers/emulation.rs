@@ -1,4 +1,4 @@
-//! Links that are emulated: said in a file, and read anew when that changes.
+//! Link emulation, configured by a file that is reloaded when it changes.
 
 use crate::clock::wall_now;
 use crate::inbox::ActorHandle;
@@ -13,70 +13,70 @@ use std::time::Duration;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
-/// How often it is looked whether the file changed.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+/// Interval at which the file is checked for changes.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// A file that says what a node's links are like.
+/// A file that describes a node's emulated links.
 #[derive(Debug, Clone)]
 pub struct LinksFile {
     path: PathBuf,
-    stamp: Stamp,
+    stamp: FileStamp,
     plan: Plan,
 }
 
-/// What tells one state of a file from another.
-type Stamp = Option<[u64; 4]>;
+/// File metadata that is used to detect changes: inode, length and change time.
+type FileStamp = Option<[u64; 4]>;
 
-fn stamp(path: &Path) -> Stamp {
+fn read_stamp(path: &Path) -> FileStamp {
     let meta = std::fs::metadata(path).ok()?;
     Some([meta.ino(), meta.len(), meta.ctime().cast_unsigned(), meta.ctime_nsec().cast_unsigned()])
 }
 
 impl LinksFile {
-    /// Reads it.
+    /// Reads and parses the file at `path`.
     pub fn read(path: &Path) -> Result<Self, ManifestError> {
-        let stamp = stamp(path);
+        let stamp = read_stamp(path);
         Ok(Self { path: path.to_owned(), stamp, plan: links::read(path)? })
     }
 
-    /// Where it lies.
+    /// Returns the path of the file.
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// The links of this node.
-    pub(crate) fn links_of(&self, node: &Node) -> EmulatedLinks {
+    /// Creates the emulated links of the given node.
+    pub(crate) fn links_for(&self, node: &Node) -> EmulatedLinks {
         let me = Member { id: node.id(), name: node.name(node.id()) };
         EmulatedLinks::new(me, self.plan.clone(), wall_now())
     }
 
-    /// Takes over what is written there from now on, until the node stops. What cannot be read changes
-    /// nothing, nor does an empty file: many programs leave one for a moment before they write.
-    pub(crate) async fn follow(mut self, actor: ActorHandle, net: Net, fault: Fault) {
+    /// Applies changes to the file until the node stops. Ignores an unreadable file, and also an empty one,
+    /// because many programs truncate a file before they write it.
+    pub(crate) async fn watch_for_changes(mut self, actor: ActorHandle, net: Net, fault: Fault) {
         let Some(links) = net.emulated().cloned() else { return };
         loop {
             tokio::select! {
-                () = sleep(LOOK_EVERY) => {}
+                () = sleep(POLL_INTERVAL) => {}
                 () = actor.stopped() => return,
             }
             links.out_of_contact().into_iter().for_each(|peer| net.hang_up(peer));
             let (path, before) = (self.path.clone(), self.stamp);
-            let look = move || {
-                let found = stamp(&path);
-                let is_news = found != before && found.is_none_or(|[_, length, ..]| length > 0);
-                is_news.then(|| (found, links::read(&path)))
+            let reload = move || {
+                let found = read_stamp(&path);
+                let is_updated = found != before && found.is_none_or(|[_, length, ..]| length > 0);
+                is_updated.then(|| (found, links::read(&path)))
             };
-            let Ok(changed) = spawn_blocking(look).await else { return };
+            let Ok(changed) = spawn_blocking(reload).await else { return };
             let Some((found, read)) = changed else { continue };
             self.stamp = found;
             match read {
                 Ok(plan) => {
-                    tracing::info!("the links are as {} says now", self.path.display());
+                    tracing::info!("reloaded the emulated links from {}", self.path.display());
                     links.follow(plan);
                     fault.set(None);
                 }
                 Err(error) => {
-                    tracing::warn!("the links stay as they were: {error}");
+                    tracing::warn!("the emulated links are unchanged: {error}");
                     fault.set(Some(error.to_string()));
                 }
             }
@@ -84,11 +84,12 @@ impl LinksFile {
     }
 }
 
-/// Tells emulated links who is who: they are told apart by names, and packets by addresses.
-pub(crate) fn introduce_members(node: &Node, net: &Net) {
+/// Registers the members' names and addresses with the link emulator, which identifies links by name and
+/// packets by address.
+pub(crate) fn register_emulated_members(node: &Node, net: &Net) {
     let Some(links) = net.emulated() else { return };
     for member in node.members() {
-        // Without a certificate it goes by its id, which is no name.
+        // A member without a certificate is shown by its ID, which is not a name.
         let name = Some(&*member.name).filter(|name| *name != member.node.short());
         links.know(member.node, name, &member.info.socket_addresses());
     }

@@ -1,4 +1,5 @@
-//! Who may link, join and fetch: the node's trust state, where the network can ask it.
+//! Authorization of links, joins and blob fetches. Makes the node's trust state available to the network
+//! layer.
 
 use super::network::OTHER_MESH;
 use crate::clock::{MeshClock, wall_now};
@@ -17,11 +18,11 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
-/// The version of what nodes say to one another. There is one so far: it is told, so
-/// that the next can tell, and judged by nobody yet.
-const PROTOCOL: u32 = 1;
+/// Version of the protocol between nodes. Only one version exists: it is sent so that future versions can
+/// recognize it, but it is not checked.
+const PROTOCOL_VERSION: u32 = 1;
 
-/// The trust state as the network sees it.
+/// The node's trust state, which the network layer uses to authorize peers.
 pub struct NodeGate {
     dir: StateDir,
     mesh: MeshId,
@@ -30,12 +31,12 @@ pub struct NodeGate {
     authority: ArcSwap<Authority>,
     components: ArcSwap<BTreeSet<Hash>>,
     /// Blobs of jobs that members may fetch.
-    shared: Mutex<BTreeSet<Hash>>,
-    /// Held over the writing of the file, so that no use of a ticket is lost or doubled.
-    tickets: Arc<Mutex<()>>,
+    shared_blobs: Mutex<BTreeSet<Hash>>,
+    /// Held while the ticket file is updated, so that no use of a ticket is lost or counted twice.
+    ticket_lock: Arc<Mutex<()>>,
     /// A copy of the ticket file, so that unauthenticated peers cannot cause disk reads.
-    issued: ArcSwap<TicketBook>,
-    /// Peers that showed a valid certificate since the start.
+    issued_tickets: ArcSwap<TicketBook>,
+    /// Peers that have presented a valid certificate since the node started.
     admitted: Mutex<BTreeSet<NodeId>>,
     attachment: OnceLock<Attachment>,
 }
@@ -50,7 +51,7 @@ pub struct Attachment {
 }
 
 impl NodeGate {
-    /// The gate of a node.
+    /// Creates the gate of a node, and loads the issued tickets from the state directory.
     pub fn new(
         dir: StateDir,
         mesh: MeshId,
@@ -59,7 +60,7 @@ impl NodeGate {
         authority: Authority,
     ) -> Arc<Self> {
         Arc::new(Self {
-            issued: ArcSwap::from_pointee(TicketFile::new(&dir).read().unwrap_or_default()),
+            issued_tickets: ArcSwap::from_pointee(TicketFile::new(&dir).read().unwrap_or_default()),
             admitted: Mutex::default(),
             dir,
             mesh,
@@ -67,8 +68,8 @@ impl NodeGate {
             certificate: ArcSwap::from_pointee(certificate),
             authority: ArcSwap::from_pointee(authority),
             components: ArcSwap::default(),
-            shared: Mutex::default(),
-            tickets: Arc::default(),
+            shared_blobs: Mutex::default(),
+            ticket_lock: Arc::default(),
             attachment: OnceLock::new(),
         })
     }
@@ -78,63 +79,65 @@ impl NodeGate {
         let _ = self.attachment.set(attachment);
     }
 
-    /// A folder on the disk that has the node's blobs, for files that are too large for memory.
+    /// Returns a directory on the same disk as the node's blobs, for files that are too large for memory.
     pub fn large_files(&self) -> PathBuf {
         self.dir.blobs()
     }
 
-    /// The state directory.
+    /// Returns the path of the state directory.
     pub fn folder(&self) -> &Path {
         self.dir.path()
     }
 
-    /// The trust documents changed.
+    /// Replaces the trust state after the trust documents have changed.
     pub fn set_authority(&self, authority: Authority) {
         self.authority.store(Arc::new(authority));
     }
 
-    /// This node's certificate was renewed: shown from now on, and after a restart.
+    /// Installs this node's renewed certificate for future connections, and persists it for restarts.
     pub fn renew(&self, certificate: Vec<u8>) {
         self.certificate.store(Arc::new(certificate.clone()));
         let dir = self.dir.clone();
-        // The node does not wait for its disk.
+        // Write in the background, so that the node does not block on its disk.
         tokio::task::spawn_blocking(move || {
             if let Err(error) = dir.write(&dir.certificate(), &certificate) {
-                // The record holds it too, and brings it again.
-                tracing::error!(%error, "the renewed certificate cannot be kept");
+                // The node's record also contains the certificate, and will restore it.
+                tracing::error!(%error, "cannot save the renewed certificate");
             }
         });
     }
 
-    /// Asks a node that may admit others for a new certificate, and shows it the expired one
-    /// once it has shown that it is a member. The answer is not verified yet.
+    /// Requests a new certificate from a node that can admit members. Presents the expired certificate only
+    /// after the peer has proved its membership. The returned certificate is not verified.
     pub async fn ask_renewal(&self, peer: NodeId, addresses: &[SocketAddr]) -> Result<Vec<u8>, String> {
         let key = self.dir.read_key(KeyFile::Node).map_err(|e| e.to_string())?;
         let request = JoinRequest::renewal(self.certificate.load().to_vec()).encode();
         let is_member = |hello: &[u8]| self.admit(peer, hello);
-        let answer = orbweave_net::join(&key, peer, addresses, is_member, request).await;
-        let answer = JoinResponse::decode(&answer.map_err(|e| e.to_string())?).map_err(|e| e.to_string())?;
-        Ok(answer.certificate)
+        let response = orbweave_net::join(&key, peer, addresses, is_member, request).await;
+        let response =
+            JoinResponse::decode(&response.map_err(|e| e.to_string())?).map_err(|e| e.to_string())?;
+        Ok(response.certificate)
     }
 
-    /// The components that members may fetch.
+    /// Sets the components that members may fetch.
     pub fn set_components(&self, components: BTreeSet<Hash>) {
         self.components.store(Arc::new(components));
     }
 
-    /// Whether a key may sign what should run, or might until its delegation ended.
+    /// Returns whether a key has the `operate` role, or had it until its delegation expired.
     pub fn was_operator(&self, key: &PublicKey) -> bool {
         self.authority.load().was_entrusted(key, Roles::OPERATE)
     }
 
-    /// Whether this peer showed a valid certificate since the start, even if it then refused the link.
+    /// Returns whether the peer has presented a valid certificate since this node started, even if the peer
+    /// then refused the link.
     pub(crate) fn was_admitted(&self, peer: NodeId) -> bool {
         self.admitted.lock().unwrap_or_else(PoisonError::into_inner).contains(&peer)
     }
 
-    /// Lets members fetch a blob of a job, or not any more.
+    /// Allows members to fetch a job's blob or, if `with_members` is false, withdraws that permission.
     pub fn share(&self, hash: Hash, with_members: bool) {
-        let mut shared = self.shared.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut shared = self.shared_blobs.lock().unwrap_or_else(PoisonError::into_inner);
         if with_members {
             shared.insert(hash);
         } else {
@@ -142,7 +145,7 @@ impl NodeGate {
         }
     }
 
-    /// Makes a ticket and keeps its token's hash on the disk before anyone sees it.
+    /// Creates a join ticket. Persists the hash of its token before returning the ticket.
     pub fn create_ticket(
         &self,
         issuer: NodeId,
@@ -152,26 +155,27 @@ impl NodeGate {
     ) -> Result<String, String> {
         self.dir.read_key(KeyFile::Admission).map_err(|e| {
             format!(
-                "this node cannot admit others ({e}); make the ticket on the node that holds admission.key"
+                "this node cannot admit others ({e}); create the ticket on the node that holds \
+                 admission.key"
             )
         })?;
         let token = random_bytes().map_err(|e| e.to_string())?;
         let expires = wall_now() + ttl;
-        let book = TicketFile::new(&self.dir);
-        let _turn = self.tickets.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut tickets = book.read()?;
+        let file = TicketFile::new(&self.dir);
+        let _guard = self.ticket_lock.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut tickets = file.read()?;
         tickets.prune(wall_now());
         tickets.issue(token, uses, expires).map_err(|e| e.to_string())?;
-        book.write(&tickets)?;
-        self.issued.store(Arc::new(tickets));
+        file.write(&tickets)?;
+        self.issued_tickets.store(Arc::new(tickets));
         Ok(Ticket { mesh: self.mesh, issuer, addresses, token, expires, uses }.to_string())
     }
 }
 
 impl Gate for NodeGate {
     fn hello(&self) -> Vec<u8> {
-        let (certificate, now) = (self.certificate.load().to_vec(), Some(self.told_time()));
-        Hello { protocol: PROTOCOL, mesh: self.mesh, certificate, now }.encode()
+        let (certificate, now) = (self.certificate.load().to_vec(), Some(self.reported_time()));
+        Hello { protocol: PROTOCOL_VERSION, mesh: self.mesh, certificate, now }.encode()
     }
 
     fn admit(&self, peer: NodeId, hello: &[u8]) -> Result<(), String> {
@@ -180,13 +184,13 @@ impl Gate for NodeGate {
             return Err(format!("{OTHER_MESH}{}, and this is {}", hello.mesh.short(), self.mesh.short()));
         }
         let authority = self.authority.load();
-        if let Some(theirs) = hello.now {
-            self.hear_time(peer, theirs, &hello.certificate, &authority);
+        if let Some(peer_time) = hello.now {
+            self.record_peer_time(peer, peer_time, &hello.certificate, &authority);
         }
         let certificate = Certificate::verify(&hello.certificate, &authority, self.now(), &Strict)
             .map_err(|e| e.to_string())?;
         if certificate.node != peer {
-            return Err("its certificate is another node's".to_owned());
+            return Err("its certificate belongs to another node".to_owned());
         }
         if let Some(links) = self.attachment.get().and_then(|attachment| attachment.emulated.as_ref()) {
             links.know(peer, Some(&certificate.name), &[]);
@@ -200,31 +204,33 @@ impl Gate for NodeGate {
     }
 
     fn has_ticket(&self, token_hash: Hash) -> BoxFuture<'static, bool> {
-        Box::pin(std::future::ready(self.issued.load().has_token_hash(&token_hash, self.now())))
+        Box::pin(std::future::ready(self.issued_tickets.load().has_token_hash(&token_hash, self.now())))
     }
 
-    fn heard_indirectly(&self, peer: NodeId) {
+    fn handle_alive_without_link(&self, peer: NodeId) {
         if let Some(attachment) = self.attachment.get() {
             // The network layer repeats this, so a full inbox may drop it.
-            let _ = attachment.actor.reports().try_send(Report::HeardIndirectly(peer));
+            let _ = attachment.actor.reports().try_send(Report::SeenIndirectly(peer));
         }
     }
 
     fn join(&self, peer: NodeId, request: &[u8]) -> BoxFuture<'static, Result<Vec<u8>, String>> {
         let request = JoinRequest::decode(request);
         let (dir, genesis) = (self.dir.clone(), self.genesis.clone());
-        let (authority, turn, now) = (self.authority.load_full(), Arc::clone(&self.tickets), self.now());
+        let (authority, ticket_lock, now) =
+            (self.authority.load_full(), Arc::clone(&self.ticket_lock), self.now());
         Box::pin(async move {
             let request = request.map_err(|e| e.to_string())?;
-            let work = move || admit_stranger(&dir, genesis, &authority, &turn, peer, &request, now);
+            let work =
+                move || handle_join_request(&dir, genesis, &authority, &ticket_lock, peer, &request, now);
             tokio::task::spawn_blocking(work).await.map_err(|e| e.to_string())?
         })
     }
 
     fn may_get(&self, _member: NodeId, hash: Hash) -> bool {
-        // The link has shown that it is a member; which blobs are for members is for us.
+        // The link has already proved membership; only check that members may fetch this blob.
         self.components.load().contains(&hash)
-            || self.shared.lock().unwrap_or_else(PoisonError::into_inner).contains(&hash)
+            || self.shared_blobs.lock().unwrap_or_else(PoisonError::into_inner).contains(&hash)
     }
 
     fn take_stream(&self, stream: IncomingStream) -> Option<IncomingStream> {
@@ -236,20 +242,21 @@ impl Gate for NodeGate {
 }
 
 impl NodeGate {
-    /// A member's time counts, also where one of the two clocks is so wrong that its certificate
-    /// seems to have expired, or not to hold yet.
-    fn hear_time(&self, peer: NodeId, theirs: Wall, certificate: &[u8], authority: &Authority) {
-        let shown = Certificate::verify_for_renewal(certificate, authority, theirs, &Strict);
-        if let (Ok(shown), Some(attachment)) = (shown, self.attachment.get())
-            && shown.node == peer
+    /// Passes a member's time to the node, even if one of the two clocks is so wrong that the member's
+    /// certificate appears expired or not yet valid.
+    fn record_peer_time(&self, peer: NodeId, peer_time: Wall, certificate: &[u8], authority: &Authority) {
+        let verified = Certificate::verify_for_renewal(certificate, authority, peer_time, &Strict);
+        if let (Ok(verified), Some(attachment)) = (verified, self.attachment.get())
+            && verified.node == peer
         {
-            // Where the node is busy the next hello will do.
-            let _ = attachment.actor.inbox().try_send(Message::Input(Input::PeerTime { peer, wall: theirs }));
+            // If the inbox is full, the next handshake provides another sample.
+            let _ =
+                attachment.actor.inbox().try_send(Message::Input(Input::PeerTime { peer, wall: peer_time }));
         }
     }
 
-    /// What peers are told of the time.
-    fn told_time(&self) -> Wall {
+    /// Returns the time that this node reports to peers.
+    fn reported_time(&self) -> Wall {
         self.attachment.get().map_or_else(wall_now, |attachment| attachment.clock.told_wall())
     }
 
@@ -258,20 +265,20 @@ impl NodeGate {
     }
 }
 
-/// Makes a certificate: for a stranger, after its token was redeemed, durably; for a
-/// member that was away for too long, in the place of the one that it shows.
-fn admit_stranger(
+/// Issues a certificate, either to a new node after durably redeeming its token, or to a member that was
+/// offline for too long, as a replacement for the certificate that it presents.
+fn handle_join_request(
     dir: &StateDir,
     genesis: Vec<u8>,
     authority: &Authority,
-    turn: &Mutex<()>,
+    ticket_lock: &Mutex<()>,
     peer: NodeId,
     request: &JoinRequest,
     now: Wall,
 ) -> Result<Vec<u8>, String> {
     let key: SecretKey = dir
         .read_key(KeyFile::Admission)
-        .map_err(|_| "this node cannot admit others; ask the node that made the ticket".to_owned())?;
+        .map_err(|_| "this node cannot admit others; contact the node that created the ticket".to_owned())?;
     let issuer = key.public();
     let certificate = match &request.certificate {
         Some(old) => {
@@ -282,23 +289,23 @@ fn admit_stranger(
     };
     let certificate = certificate.map_err(|e| e.to_string())?;
     if certificate.node != peer {
-        return Err("the certificate is another node's".to_owned());
+        return Err("the certificate belongs to another node".to_owned());
     }
     if authority.is_revoked(&peer.into()) {
         return Err("this node's key was revoked".to_owned());
     }
     if request.certificate.is_none() {
-        let book = TicketFile::new(dir);
-        let _turn = turn.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut tickets = book.read()?;
+        let file = TicketFile::new(dir);
+        let _guard = ticket_lock.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut tickets = file.read()?;
         tickets.redeem(&request.token, peer, now).map_err(|e| e.to_string())?;
-        book.write(&tickets)?;
+        file.write(&tickets)?;
     }
     let documents = authority.documents().take(JOIN_DOCUMENTS_MAX).map(|d| d.to_vec().into()).collect();
     Ok(JoinResponse { genesis, certificate: certificate.issue(&key), documents }.encode())
 }
 
-/// The tickets that this node issued, in a file of its own.
+/// The file that stores the tickets issued by this node.
 struct TicketFile<'a> {
     dir: &'a StateDir,
     path: PathBuf,
@@ -311,10 +318,10 @@ impl<'a> TicketFile<'a> {
 
     fn read(&self) -> Result<TicketBook, String> {
         match std::fs::read(&self.path) {
-            // A token that is not in the book is refused: what is lost lets nobody in.
+            // Unknown tokens are refused, so losing the file cannot admit any node.
             Ok(bytes) => Ok(TicketBook::decode(&bytes).unwrap_or_else(|error| {
                 let path = self.path.display();
-                tracing::warn!(%error, "{path} is damaged: tickets made before now are refused, make new ones");
+                tracing::warn!(%error, "{path} is damaged: existing tickets will be refused; create new ones");
                 TicketBook::new()
             })),
             Err(e) if e.kind() == std::io::ErrorKind::NotFound => Ok(TicketBook::new()),

@@ -1,7 +1,7 @@
-//! Letters between nodes: each has a stream of its own, so that it arrives whole or not at all
-//! and waits for no other.
+//! Messages between nodes. Each message has its own stream, so that it arrives completely or not at all, and
+//! is not delayed by other messages.
 
-use super::shares::Shares;
+use super::peer_limits::PeerSemaphores;
 use crate::inbox::{Inbox, Message};
 use orbweave_core::Input;
 use orbweave_model::{NodeId, limit};
@@ -9,47 +9,50 @@ use orbweave_net::{Net, RecvStream, StreamKind};
 use std::time::Duration;
 use tokio::sync::Semaphore;
 
-/// A letter that did not arrive by then is given up: its sender's node asks again.
-const PATIENCE: Duration = Duration::from_secs(30);
-/// What the letters that are being sent may take, in KiB; more are not sent at all. A few bytes of
-/// a peer may ask for an answer of a mebibyte, and that peer may be slow to take it.
-const SENT_KIB_MAX: usize = 256 * 1024;
-/// What a short one counts as: so no more than 4,096 are on their way.
-const LETTER_KIB_MIN: usize = 64;
-/// The part of it that letters to one peer may take: one that takes none keeps them for long.
-const SENT_TO_ONE_KIB_MAX: usize = SENT_KIB_MAX / 4;
-/// Letters of one peer that are being read: each may take [`limit::LETTER_BYTES_MAX`]. Others
-/// of that peer wait.
-const READ_MAX: usize = 8;
+/// Time after which the transfer of a message is aborted. The sending node retries its request.
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(30);
+/// Maximum total size of outgoing messages in flight, in KiB. Further messages are dropped. A peer's request
+/// of a few bytes can cause a response of a mebibyte, which the peer may read slowly.
+const IN_FLIGHT_KIB_MAX: usize = 256 * 1024;
+/// Minimum size at which a message is counted, which limits the messages in flight to 4,096.
+const MESSAGE_KIB_MIN: usize = 64;
+/// Maximum total size of the messages in flight to one peer, in KiB. A peer that does not read keeps its
+/// messages in flight for a long time.
+const IN_FLIGHT_PER_PEER_KIB_MAX: usize = IN_FLIGHT_KIB_MAX / 4;
+/// Maximum number of messages from one peer that are read concurrently, each of up to
+/// [`limit::LETTER_BYTES_MAX`]. The peer's other messages wait.
+const READS_PER_PEER_MAX: usize = 8;
 
-static SENDERS: Semaphore = Semaphore::const_new(SENT_KIB_MAX);
-static SENT: Shares = Shares::new(SENT_TO_ONE_KIB_MAX);
-static READ: Shares = Shares::new(READ_MAX);
+static SEND_PERMITS: Semaphore = Semaphore::const_new(IN_FLIGHT_KIB_MAX);
+static PEER_SEND_PERMITS: PeerSemaphores = PeerSemaphores::new(IN_FLIGHT_PER_PEER_KIB_MAX);
+static PEER_READ_PERMITS: PeerSemaphores = PeerSemaphores::new(READS_PER_PEER_MAX);
 
-/// Sends a letter; it may be lost.
+/// Sends a message to a peer, without a delivery guarantee.
 pub fn send(net: &Net, to: NodeId, bytes: Vec<u8>) {
-    let kib = bytes.len().div_ceil(1024).max(LETTER_KIB_MIN) as u32;
-    let Ok(share) = SENT.of(to).try_acquire_many_owned(kib) else { return };
-    let Ok(place) = SENDERS.try_acquire_many(kib) else { return };
+    let kib = bytes.len().div_ceil(1024).max(MESSAGE_KIB_MIN) as u32;
+    let Ok(peer_permit) = PEER_SEND_PERMITS.for_peer(to).try_acquire_many_owned(kib) else { return };
+    let Ok(permit) = SEND_PERMITS.try_acquire_many(kib) else { return };
     let net = net.clone();
     tokio::spawn(async move {
-        let _places = (share, place);
+        let _permits = (peer_permit, permit);
         let sent = async {
             let (mut send, _) = net.open(to, StreamKind::Letter).await.map_err(std::io::Error::other)?;
             send.write_all(&bytes).await?;
             send.finish()?;
             send.stopped().await.map(drop)
         };
-        if let Ok(Err(error)) = tokio::time::timeout(PATIENCE, sent).await {
-            tracing::debug!(to = %to.short(), %error, "a letter was lost");
+        if let Ok(Err(error)) = tokio::time::timeout(TRANSFER_TIMEOUT, sent).await {
+            tracing::debug!(to = %to.short(), %error, "failed to send a message");
         }
     });
 }
 
-/// Reads a peer's letter, and hands it to the node.
+/// Reads a message from a peer, and passes it to the node.
 pub async fn receive(inbox: Inbox, from: NodeId, mut recv: RecvStream) {
-    let Ok(_place) = READ.of(from).acquire_owned().await else { return };
-    if let Ok(Ok(bytes)) = tokio::time::timeout(PATIENCE, recv.read_to_end(limit::LETTER_BYTES_MAX)).await {
+    let Ok(_permit) = PEER_READ_PERMITS.for_peer(from).acquire_owned().await else { return };
+    if let Ok(Ok(bytes)) =
+        tokio::time::timeout(TRANSFER_TIMEOUT, recv.read_to_end(limit::LETTER_BYTES_MAX)).await
+    {
         let _ = inbox.send(Message::Input(Input::Letter { from, bytes })).await;
     }
 }

@@ -5,6 +5,6 @@ pub mod emulation;
 pub mod gate;
 pub mod messages;
 pub mod network;
+pub mod peer_limits;
 pub mod query;
-pub mod shares;
 pub mod sync;

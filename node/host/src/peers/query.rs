@@ -7,22 +7,32 @@ use orbweave_net::{Net, RecvStream, StreamKind};
 use std::io;
 use std::time::Duration;
 
-/// A peer has this long to ask, to take a line, or to send what it remembers.
+/// Time that a peer has to send a request, to read a line, or to send its history.
 pub const PATIENCE: Duration = Duration::from_secs(5);
 
-/// The longest request.
+/// Maximum size of a request.
 pub const REQUEST_BYTES_MAX: usize = 1024;
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
 pub struct Request {
-    /// 1: logs, 2: events, 3: the job of this name, 4: all jobs, 5: whether the
-    /// reader can be reached, 6: how the replicas are that the node holds, and what can be called of this
-    /// workload, 7: what is in its zone, 8: what is in the others, 9: how far the migration of this
-    /// workload's store is, 10: the node's links, 11: its report on the drain of `node`, 12: the failing providers of this
-    /// workload, 13: those of all. Others are refused.
+    /// The kind of query. Other values are refused.
+    ///
+    /// - 1: logs
+    /// - 2: events
+    /// - 3: the job with this name
+    /// - 4: all jobs
+    /// - 5: whether the requester is reachable
+    /// - 6: the state of the node's replicas, and this workload's exported functions
+    /// - 7: the contents of the node's zone
+    /// - 8: the contents of the other zones
+    /// - 9: the progress of the migration of this workload's store
+    /// - 10: the node's links
+    /// - 11: the node's report on the drain of `node`
+    /// - 12: the failing providers of this workload
+    /// - 13: the failing providers of all workloads
     #[n(0)]
-    pub what: u8,
+    pub kind: u8,
     #[n(1)]
     pub workload: WorkloadName,
     #[n(2)]
@@ -31,8 +41,8 @@ pub struct Request {
     pub node: Option<NodeId>,
 }
 
-/// Asks what one head answers.
-pub async fn question(
+/// Sends a query whose response is a single head, and returns the response stream.
+pub async fn send_query(
     net: &Net,
     node: NodeId,
     what: u8,
@@ -40,13 +50,13 @@ pub async fn question(
 ) -> io::Result<RecvStream> {
     let workload =
         workload.map_or_else(|| "all".parse(), |name| Ok(name.clone())).map_err(io::Error::other)?;
-    open(net, node, &Request { what, workload, follow: false, node: None }).await
+    send_request(net, node, &Request { kind: what, workload, follow: false, node: None }).await
 }
 
-pub async fn open(net: &Net, node: NodeId, request: &Request) -> io::Result<RecvStream> {
+pub async fn send_request(net: &Net, node: NodeId, request: &Request) -> io::Result<RecvStream> {
     let (mut send, recv) = net.open(node, StreamKind::Admin).await.map_err(io::Error::other)?;
     let head = frame::head_bytes(request, REQUEST_BYTES_MAX);
-    send.write_all(&head.ok_or_else(|| io::Error::other("the question is too long"))?).await?;
+    send.write_all(&head.ok_or_else(|| io::Error::other("the request is too long"))?).await?;
     send.finish()?;
     Ok(recv)
 }
@@ -56,8 +66,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_request_has_the_bytes_that_it_always_had() {
-        let request = Request { what: 2, workload: "hello".parse().unwrap(), follow: true, node: None };
+    fn request_encoding_is_stable() {
+        let request = Request { kind: 2, workload: "hello".parse().unwrap(), follow: true, node: None };
         let bytes = frame::head_bytes(&request, REQUEST_BYTES_MAX).unwrap();
         assert_eq!(data_encoding::HEXLOWER.encode(&bytes), "0000000ca30002016568656c6c6f02f5");
     }

@@ -1,4 +1,4 @@
-//! Reconciliation streams: frames with a length before them, one task a stream.
+//! Reconciliation streams. Each stream carries length-prefixed frames and has its own task.
 
 use crate::inbox::{Inbox, Message};
 use orbweave_core::Input;
@@ -9,70 +9,70 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::sync::mpsc;
 
-/// Frames that wait to be sent on one stream.
-const QUEUE: usize = 256;
-/// A stream on which nothing moves for this long is given up.
-const IDLE: Duration = Duration::from_secs(60);
+/// Maximum number of frames queued for sending on one stream.
+const SEND_QUEUE_CAPACITY: usize = 256;
+/// Time without incoming data after which a stream is closed.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The open streams, by reconciliation.
+/// The open reconciliation streams, by session ID.
 pub struct SyncStreams {
     net: Net,
     inbox: Inbox,
-    open: BTreeMap<SyncId, mpsc::Sender<Vec<u8>>>,
-    accepted: u64,
+    senders: BTreeMap<SyncId, mpsc::Sender<Vec<u8>>>,
+    accepted_count: u64,
 }
 
 impl SyncStreams {
-    /// No stream yet.
+    /// Creates an empty set of streams.
     pub fn new(net: Net, inbox: Inbox) -> Self {
-        Self { net, inbox, open: BTreeMap::new(), accepted: 0 }
+        Self { net, inbox, senders: BTreeMap::new(), accepted_count: 0 }
     }
 
-    /// Sends a frame; the first of one of ours opens its stream.
+    /// Sends a frame. The first frame of a locally initiated session opens its stream.
     pub fn send(&mut self, id: SyncId, bytes: Vec<u8>) {
-        self.open.retain(|_, queue| !queue.is_closed());
-        if !id.ours && !self.open.contains_key(&id) {
-            // The peer's stream has ended meanwhile.
+        self.senders.retain(|_, queue| !queue.is_closed());
+        if !id.ours && !self.senders.contains_key(&id) {
+            // The stream that the peer opened has already closed.
             return;
         }
-        let queue = self.open.entry(id).or_insert_with(|| {
-            let (queue, frames) = mpsc::channel(QUEUE);
+        let queue = self.senders.entry(id).or_insert_with(|| {
+            let (queue, frames) = mpsc::channel(SEND_QUEUE_CAPACITY);
             let (net, inbox) = (self.net.clone(), self.inbox.clone());
             tokio::spawn(async move {
                 if let Ok((send, recv)) = net.open(id.peer, StreamKind::Sync).await {
-                    carry(id, send, recv, frames, &inbox).await;
+                    transfer_frames(id, send, recv, frames, &inbox).await;
                 }
                 let _ = inbox.send(Message::Input(Input::SyncClosed { id })).await;
             });
             queue
         });
-        // A full queue is a peer that does not read: the stream is given up.
+        // A full queue means that the peer is not reading, so close the stream.
         if queue.try_send(bytes).is_err() {
-            self.open.remove(&id);
+            self.senders.remove(&id);
         }
     }
 
-    /// Ends a stream once its frames are sent.
+    /// Closes a stream after its queued frames have been sent.
     pub fn close(&mut self, id: SyncId) {
-        self.open.remove(&id);
+        self.senders.remove(&id);
     }
 
-    /// A peer opened one.
+    /// Starts serving a stream that a peer opened.
     pub fn accept(&mut self, peer: NodeId, send: SendStream, recv: RecvStream) {
-        self.accepted += 1;
-        let id = SyncId { peer, ours: false, number: self.accepted };
-        let (queue, frames) = mpsc::channel(QUEUE);
-        self.open.insert(id, queue);
+        self.accepted_count += 1;
+        let id = SyncId { peer, ours: false, number: self.accepted_count };
+        let (queue, frames) = mpsc::channel(SEND_QUEUE_CAPACITY);
+        self.senders.insert(id, queue);
         let inbox = self.inbox.clone();
         tokio::spawn(async move {
-            carry(id, send, recv, frames, &inbox).await;
+            transfer_frames(id, send, recv, frames, &inbox).await;
             let _ = inbox.send(Message::Input(Input::SyncClosed { id })).await;
         });
     }
 }
 
-/// Moves frames both ways until both sides have finished, or nothing moves.
-async fn carry(
+/// Transfers frames in both directions until both sides have finished or the stream is idle for too long.
+async fn transfer_frames(
     id: SyncId,
     mut send: SendStream,
     mut recv: RecvStream,
@@ -89,14 +89,14 @@ async fn carry(
     let incoming = async {
         loop {
             let mut length = [0; 4];
-            let read = tokio::time::timeout(IDLE, recv.read_exact(&mut length)).await;
-            // The end of the stream, or of our patience.
+            let read = tokio::time::timeout(IDLE_TIMEOUT, recv.read_exact(&mut length)).await;
+            // The stream ended or timed out.
             if !matches!(read, Ok(Ok(()))) {
                 return Ok(());
             }
             let length = u32::from_be_bytes(length) as usize;
             if length > limit::SYNC_FRAME_BYTES_MAX {
-                return Err(std::io::Error::other("a sync frame above its bound"));
+                return Err(std::io::Error::other("sync frame exceeds the size limit"));
             }
             let frame = read_frame(&mut recv, length).await?;
             if inbox.send(Message::Input(Input::Sync { id, bytes: frame })).await.is_err() {
@@ -107,13 +107,14 @@ async fn carry(
     let _ = tokio::try_join!(outgoing, incoming);
 }
 
-/// Takes memory as bytes arrive, not as the peer promises them.
+/// Reads a frame of `length` bytes. Allocates memory as the bytes arrive, because the peer's declared length
+/// is not trusted.
 async fn read_frame(recv: &mut RecvStream, length: usize) -> std::io::Result<Vec<u8>> {
     let mut frame = Vec::new();
     while frame.len() < length {
-        let chunk = tokio::time::timeout(IDLE, recv.read_chunk(length - frame.len()))
+        let chunk = tokio::time::timeout(IDLE_TIMEOUT, recv.read_chunk(length - frame.len()))
             .await
-            .map_err(|_| std::io::Error::other("a sync frame that does not end"))??;
+            .map_err(|_| std::io::Error::other("timed out reading a sync frame"))??;
         let Some(chunk) = chunk else { return Err(std::io::ErrorKind::UnexpectedEof.into()) };
         frame.extend_from_slice(&chunk);
     }

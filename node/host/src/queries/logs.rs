@@ -1,10 +1,8 @@
-//! Logs and events of other nodes: what a node remembers and sees of one workload, read by
-//! any member over a stream of kind `Admin`. Nothing can be changed by it: there are only
-//! questions, the link has shown that the peer is a member, and bytes, time and readers are
-//! bounded.
+//! Read-only queries between members over `Admin` streams, such as for a workload's logs and events. The link
+//! has already authenticated the peer as a member, and the size, duration and number of queries are limited.
 //!
-//! A request is a head (see [`frame`]); the answer is a body of chunks, each one JSON
-//! object. A chunk of one line feed ends what is remembered; what follows is new.
+//! A request is a head (see [`frame`]). The response for logs or events is a body of chunks, each one JSON
+//! object. A chunk that contains a single line feed ends the history; later chunks are live.
 
 use crate::inbox::ActorHandle;
 use crate::ingress::Routes;
@@ -23,18 +21,19 @@ use std::time::Duration;
 use tokio::sync::{broadcast, mpsc};
 use tokio::time::{Instant, timeout, timeout_at};
 
-/// Bytes of what is remembered that one reader gets: nodes of the first release take no more.
-const BYTES_MAX: usize = 15 * 1024 * 1024;
-/// How long one reader may follow.
+/// Maximum size of the history that is sent to one reader. Nodes of the first release accept no more.
+const HISTORY_BYTES_MAX: usize = 15 * 1024 * 1024;
+/// Maximum time for which one reader may follow live output.
 const FOLLOW_TIME_MAX: Duration = Duration::from_secs(3_600);
-/// Nodes that are asked for one reader.
+/// Maximum number of nodes that are queried for one reader.
 const NODES_MAX: usize = 256;
-/// In a mesh of no more nodes all are asked for what they remember: a replica that moved left its lines behind.
-const ALL_MAX: usize = 32;
-/// Lines that wait for a reader.
-const QUEUE: usize = 1_024;
-/// Stands between what is remembered and what follows.
-const END_OF_MEMORY: &[u8] = b"\n";
+/// Maximum mesh size at which all nodes are queried for their history, because a replica that moved leaves
+/// its lines on the previous node.
+const QUERY_ALL_NODES_MAX: usize = 32;
+/// Capacity of the queue of lines for one reader.
+const QUEUE_CAPACITY: usize = 1_024;
+/// The marker that separates the history from live lines.
+const END_OF_HISTORY: &[u8] = b"\n";
 
 /// Reads the logs and events of other nodes.
 #[derive(Clone)]
@@ -44,27 +43,28 @@ pub struct LogQueries {
     pub routes: Routes,
 }
 
-/// Sends what is remembered, the newest where that is too much, and what follows. What is left out is
-/// told by a `notice`, where there can be one: it takes a value beside which it stands.
-pub async fn tell<T: Serialize + Clone>(
+/// Sends the history, limited to its newest entries if it is too large, and then live entries if `follow` is
+/// set. Omitted entries are reported with the entry that `notice` creates, if any, from an adjacent entry and
+/// a text.
+pub async fn stream_entries<T: Serialize + Clone>(
     send: &mut SendStream,
-    last: Vec<T>,
-    mut new: broadcast::Receiver<T>,
+    history: Vec<T>,
+    mut live: broadcast::Receiver<T>,
     follow: bool,
-    keep: impl Fn(&T) -> bool,
+    filter: impl Fn(&T) -> bool,
     notice: impl Fn(&T, String) -> Option<T>,
 ) -> io::Result<()> {
-    let mut room = BYTES_MAX;
-    let lines = last.iter().rev().map_while(|value| {
+    let mut remaining_bytes = HISTORY_BYTES_MAX;
+    let lines = history.iter().rev().map_while(|value| {
         let line = serde_json::to_vec(value).ok()?;
-        room = room.checked_sub(line.len())?;
+        remaining_bytes = remaining_bytes.checked_sub(line.len())?;
         Some(line)
     });
     let mut lines: Vec<Vec<u8>> = lines.collect();
-    let left_out = last.len() - lines.len();
-    if left_out > 0 {
-        let text = format!("{left_out} earlier lines are left out: ask this node itself for them");
-        let notice = last.get(left_out).and_then(|first| notice(first, text));
+    let omitted = history.len() - lines.len();
+    if omitted > 0 {
+        let text = format!("{omitted} earlier lines were omitted: query that node directly to see them");
+        let notice = history.get(omitted).and_then(|first| notice(first, text));
         lines.extend(notice.and_then(|notice| serde_json::to_vec(&notice).ok()));
     }
     for line in lines.iter().rev() {
@@ -73,16 +73,16 @@ pub async fn tell<T: Serialize + Clone>(
     if !follow {
         return timeout(PATIENCE, frame::close_body(send, true)).await?;
     }
-    timeout(PATIENCE, frame::write_chunk(send, END_OF_MEMORY)).await??;
-    // Whoever reads takes each line in time, so that what follows needs no bound in bytes.
+    timeout(PATIENCE, frame::write_chunk(send, END_OF_HISTORY)).await??;
+    // Each line must be read within the timeout, so live output needs no size limit.
     let (mut missed, end) = (0, Instant::now() + FOLLOW_TIME_MAX);
     loop {
         let received = tokio::select! {
-            received = timeout_at(end, new.recv()) => received,
+            received = timeout_at(end, live.recv()) => received,
             gone = send.stopped() => return gone.map(drop),
         };
         let value = match received {
-            Ok(Ok(value)) if keep(&value) => value,
+            Ok(Ok(value)) if filter(&value) => value,
             Ok(Ok(_)) => continue,
             Ok(Err(broadcast::error::RecvError::Lagged(count))) => {
                 missed += count;
@@ -91,9 +91,9 @@ pub async fn tell<T: Serialize + Clone>(
             Ok(Err(broadcast::error::RecvError::Closed)) | Err(_) => break,
         };
         let count = std::mem::take(&mut missed);
-        let left_out =
-            (count > 0).then(|| notice(&value, format!("{count} lines came too fast and are left out")));
-        for value in left_out.flatten().into_iter().chain([value]) {
+        let omitted = (count > 0)
+            .then(|| notice(&value, format!("{count} lines were dropped because they arrived too fast")));
+        for value in omitted.flatten().into_iter().chain([value]) {
             let line = serde_json::to_vec(&value).unwrap_or_default();
             timeout(PATIENCE, frame::write_chunk(send, &line)).await??;
         }
@@ -101,58 +101,59 @@ pub async fn tell<T: Serialize + Clone>(
     frame::close_body(send, true).await
 }
 
-/// What comes from a node.
-enum Piece {
+/// An item from a queried node's response stream.
+enum ResponseItem {
     Line(u64, Bytes),
-    EndOfMemory(NodeId),
+    EndOfHistory(NodeId),
     Missing(NodeId, String),
 }
 
-/// Asks every other node that holds a replica, held one, or failed to: what they remember, and what follows.
-pub async fn elsewhere(
+/// Collects the logs or events of a workload from every other node that holds a replica, held one, or failed
+/// to start one. Returns their history and a stream of live lines.
+pub async fn query_remote_entries(
     handle: &LogQueries,
-    what: Source,
+    kind: Source,
     workload: &WorkloadName,
     follow: bool,
 ) -> Elsewhere {
-    let request = Request { what: what as u8, workload: workload.clone(), follow, node: None };
-    let (pieces, mut read) = mpsc::channel(QUEUE);
-    let mut asked = BTreeSet::new();
-    ask_new(handle, &request, &mut asked, &pieces).await;
-    let mut awaited = asked.clone();
+    let request = Request { kind: kind as u8, workload: workload.clone(), follow, node: None };
+    let (items, mut received) = mpsc::channel(QUEUE_CAPACITY);
+    let mut queried = BTreeSet::new();
+    query_new_nodes(handle, &request, &mut queried, &items).await;
+    let mut awaited = queried.clone();
     let mut lines = Vec::new();
-    let patience = Instant::now() + 2 * PATIENCE;
+    let deadline = Instant::now() + 2 * PATIENCE;
     if !follow {
-        drop(pieces);
+        drop(items);
     } else {
-        tokio::spawn(ask_those_that_come(handle.clone(), request, asked, pieces));
+        tokio::spawn(query_future_holders(handle.clone(), request, queried, items));
     }
     while !awaited.is_empty() {
-        match timeout_at(patience, read.recv()).await {
-            Ok(Some(Piece::Line(at_ms, line))) => lines.push((at_ms, line)),
-            Ok(Some(Piece::EndOfMemory(node))) => drop(awaited.remove(&node)),
-            Ok(Some(Piece::Missing(node, why))) => {
+        match timeout_at(deadline, received.recv()).await {
+            Ok(Some(ResponseItem::Line(at_ms, line))) => lines.push((at_ms, line)),
+            Ok(Some(ResponseItem::EndOfHistory(node))) => drop(awaited.remove(&node)),
+            Ok(Some(ResponseItem::Missing(node, why))) => {
                 awaited.remove(&node);
-                lines.push((u64::MAX, missing(node, why)));
+                lines.push((u64::MAX, missing_node_line(node, why)));
             }
             Ok(None) => break,
             Err(_) => {
                 let late = std::mem::take(&mut awaited).into_iter();
-                lines.extend(
-                    late.map(|node| (u64::MAX, missing(node, "it did not answer in time".to_owned()))),
-                );
+                lines.extend(late.map(|node| {
+                    (u64::MAX, missing_node_line(node, "it did not respond in time".to_owned()))
+                }));
             }
         }
     }
-    let (tell, follows) = mpsc::channel(QUEUE);
+    let (sender, follows) = mpsc::channel(QUEUE_CAPACITY);
     tokio::spawn(async move {
-        while let Some(piece) = read.recv().await {
-            let line = match piece {
-                Piece::Line(_, line) => line,
-                Piece::Missing(node, why) => missing(node, why),
-                Piece::EndOfMemory(_) => continue,
+        while let Some(item) = received.recv().await {
+            let line = match item {
+                ResponseItem::Line(_, line) => line,
+                ResponseItem::Missing(node, why) => missing_node_line(node, why),
+                ResponseItem::EndOfHistory(_) => continue,
             };
-            if tell.send(line).await.is_err() {
+            if sender.send(line).await.is_err() {
                 return;
             }
         }
@@ -160,35 +161,35 @@ pub async fn elsewhere(
     Elsewhere { lines, follows }
 }
 
-fn missing(node: NodeId, why: String) -> Bytes {
+fn missing_node_line(node: NodeId, why: String) -> Bytes {
     let mut line = serde_json::to_vec(&Missing { missing: node, why }).unwrap_or_default();
     line.push(b'\n');
     line.into()
 }
 
-/// Replicas move: whoever holds one later is asked then.
-async fn ask_those_that_come(
+/// Queries nodes that become holders later, because replicas can move.
+async fn query_future_holders(
     handle: LogQueries,
     request: Request,
-    mut asked: BTreeSet<NodeId>,
-    pieces: mpsc::Sender<Piece>,
+    mut queried: BTreeSet<NodeId>,
+    items: mpsc::Sender<ResponseItem>,
 ) {
     let mut changes = handle.routes.changes();
     loop {
         tokio::select! {
             changed = changes.changed() => if changed.is_err() { return },
-            () = pieces.closed() => return,
+            () = items.closed() => return,
             () = handle.actor.stopped() => return,
         }
-        ask_new(&handle, &request, &mut asked, &pieces).await;
+        query_new_nodes(&handle, &request, &mut queried, &items).await;
     }
 }
 
-async fn ask_new(
+async fn query_new_nodes(
     handle: &LogQueries,
     request: &Request,
-    asked: &mut BTreeSet<NodeId>,
-    pieces: &mpsc::Sender<Piece>,
+    queried: &mut BTreeSet<NodeId>,
+    items: &mpsc::Sender<ResponseItem>,
 ) {
     let (workload, follow) = (request.workload.clone(), request.follow);
     let involved = handle.actor.ask(move |node| {
@@ -196,72 +197,77 @@ async fn ask_new(
         let failed =
             places.into_iter().filter(|place| matches!(place.verdict, Verdict::BackingOff | Verdict::CutOff));
         let alive: BTreeSet<NodeId> = node.alive().into_iter().collect();
-        let all = if !follow && alive.len() <= ALL_MAX { alive } else { BTreeSet::new() };
+        let all = if !follow && alive.len() <= QUERY_ALL_NODES_MAX { alive } else { BTreeSet::new() };
         failed.map(|place| place.node).chain(node.holders(&workload)).chain(all).collect::<BTreeSet<_>>()
     });
     for node in involved.await.unwrap_or_default().into_iter().filter(|node| *node != handle.actor.id()) {
-        if asked.len() < NODES_MAX && asked.insert(node) {
-            tokio::spawn(ask(handle.clone(), node, request.clone(), pieces.clone()));
+        if queried.len() < NODES_MAX && queried.insert(node) {
+            tokio::spawn(query_node(handle.clone(), node, request.clone(), items.clone()));
         }
     }
 }
 
-async fn ask(handle: LogQueries, node: NodeId, request: Request, pieces: mpsc::Sender<Piece>) {
-    let reading = read(&handle, node, &request, &pieces);
-    let ended = tokio::select! {
-        ended = reading => ended,
-        () = pieces.closed() => return,
+async fn query_node(handle: LogQueries, node: NodeId, request: Request, items: mpsc::Sender<ResponseItem>) {
+    let reading = read_response(&handle, node, &request, &items);
+    let result = tokio::select! {
+        result = reading => result,
+        () = items.closed() => return,
     };
-    let last = match ended {
-        Ok(()) => Piece::EndOfMemory(node),
-        Err(e) => Piece::Missing(node, e.to_string()),
+    let final_item = match result {
+        Ok(()) => ResponseItem::EndOfHistory(node),
+        Err(e) => ResponseItem::Missing(node, e.to_string()),
     };
-    let _ = pieces.send(last).await;
+    let _ = items.send(final_item).await;
 }
 
-async fn read(
+async fn read_response(
     handle: &LogQueries,
     node: NodeId,
     request: &Request,
-    pieces: &mpsc::Sender<Piece>,
+    items: &mpsc::Sender<ResponseItem>,
 ) -> io::Result<()> {
     let opened = timeout(PATIENCE, handle.net.open(node, StreamKind::Admin)).await?;
     let (mut send, mut recv) = opened.map_err(io::Error::other)?;
     let head = frame::head_bytes(request, REQUEST_BYTES_MAX)
-        .ok_or_else(|| io::Error::other("the question is too long"))?;
+        .ok_or_else(|| io::Error::other("the request is too long"))?;
     send.write_all(&head).await?;
     send.finish()?;
-    let mut remembered = false;
-    let (mut room, mut latest) = (2 * BYTES_MAX, 0);
+    let mut is_history_complete = false;
+    let (mut remaining_bytes, mut latest) = (2 * HISTORY_BYTES_MAX, 0);
     loop {
         let next = frame::read_chunk(&mut recv);
-        // What is remembered comes at once; what follows comes when it happens.
-        let next = if remembered { next.await? } else { timeout(PATIENCE, next).await?? };
+        // The history must arrive promptly; live lines arrive whenever they occur.
+        let next = if is_history_complete { next.await? } else { timeout(PATIENCE, next).await?? };
         let Some(chunk) = next else {
-            let is_cut = remembered && request.follow;
-            return if is_cut { Err(io::Error::other("it tells no more: ask again")) } else { Ok(()) };
+            let is_cut = is_history_complete && request.follow;
+            return if is_cut {
+                Err(io::Error::other("it ended the stream: run the command again"))
+            } else {
+                Ok(())
+            };
         };
-        if !remembered {
-            let left = room.checked_sub(chunk.len());
-            room = left.ok_or_else(|| io::Error::other("it sent more than it may"))?;
+        if !is_history_complete {
+            let left = remaining_bytes.checked_sub(chunk.len());
+            remaining_bytes = left.ok_or_else(|| io::Error::other("it exceeded the response size limit"))?;
         }
-        let piece = if chunk == END_OF_MEMORY {
-            remembered = true;
-            Piece::EndOfMemory(node)
+        let item = if chunk == END_OF_HISTORY {
+            is_history_complete = true;
+            ResponseItem::EndOfHistory(node)
         } else {
-            let (at_ms, line) = line_of(node, chunk)?;
-            // Its lines stay in their order, also where its clock was set back.
+            let (at_ms, line) = parse_line(node, chunk)?;
+            // Preserve the order of the node's lines, even if its clock was set back.
             latest = at_ms.max(latest);
-            Piece::Line(latest, line)
+            ResponseItem::Line(latest, line)
         };
-        if pieces.send(piece).await.is_err() {
+        if items.send(item).await.is_err() {
             return Ok(());
         }
     }
 }
 
-/// A line of JSON that is about its sender; another node's words are not passed on.
-fn line_of(node: NodeId, mut chunk: Vec<u8>) -> io::Result<(u64, Bytes)> {
+/// Validates a line of JSON and returns it with its timestamp. Rejects a line that claims to come from a node
+/// other than its sender.
+fn parse_line(node: NodeId, mut chunk: Vec<u8>) -> io::Result<(u64, Bytes)> {
     #[derive(Deserialize)]
     #[serde(rename_all = "camelCase")]
     struct Origin {
@@ -270,7 +276,7 @@ fn line_of(node: NodeId, mut chunk: Vec<u8>) -> io::Result<(u64, Bytes)> {
     }
     let origin: Origin = serde_json::from_slice(&chunk).map_err(io::Error::other)?;
     if origin.node != node || chunk.contains(&b'\n') {
-        return Err(io::Error::other("it sent what is not its own"));
+        return Err(io::Error::other("it sent a malformed line or a line of another node"));
     }
     chunk.push(b'\n');
     Ok((origin.at_ms, chunk.into()))
@@ -281,12 +287,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_of_another_node_or_of_no_json_is_not_passed_on() {
+    fn foreign_or_malformed_lines_are_rejected() {
         let node = NodeId([1; 32]);
         let line = |node: NodeId| format!("{{\"atMs\":7,\"node\":\"{node}\",\"text\":\"x\"}}").into_bytes();
-        assert!(matches!(line_of(node, line(node)), Ok((7, line)) if line.ends_with(b"}\n")));
-        assert!(line_of(node, line(NodeId([2; 32]))).is_err());
-        assert!(line_of(node, [&line(node)[..], b"\n{}"].concat()).is_err());
-        assert!(line_of(node, b"\x1b[2J".to_vec()).is_err());
+        assert!(matches!(parse_line(node, line(node)), Ok((7, line)) if line.ends_with(b"}\n")));
+        assert!(parse_line(node, line(NodeId([2; 32]))).is_err());
+        assert!(parse_line(node, [&line(node)[..], b"\n{}"].concat()).is_err());
+        assert!(parse_line(node, b"\x1b[2J".to_vec()).is_err());
     }
 }

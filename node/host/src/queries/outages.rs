@@ -13,15 +13,15 @@ use std::io;
 use std::time::{Duration, UNIX_EPOCH};
 use tokio::time::timeout;
 
-/// The longest response of one node, and the outages in it.
+/// Maximum size of one node's response, and maximum number of outages in it.
 pub const RESPONSE_BYTES_MAX: usize = 256 * 1024;
 const OUTAGES_MAX: usize = 64;
 const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
-/// Other nodes that one command queries.
+/// Maximum number of other nodes that one command queries.
 const NODES_MAX: usize = 32;
 
-/// The outages on this node, of one workload or of all.
-pub async fn own(handle: &ProviderQueries, workload: Option<&WorkloadName>) -> Vec<OutageView> {
+/// Returns the outages on this node, for one workload or for all.
+pub async fn local_outages(handle: &ProviderQueries, workload: Option<&WorkloadName>) -> Vec<OutageView> {
     let mut outages = handle.providers.outages();
     outages.retain(|outage| workload.is_none_or(|name| name.as_str() == outage.workload));
     if outages.is_empty() {
@@ -41,13 +41,13 @@ pub async fn own(handle: &ProviderQueries, workload: Option<&WorkloadName>) -> V
     outages.into_iter().filter_map(view).take(OUTAGES_MAX).collect()
 }
 
-/// The outages on the other nodes of this zone. A released node reports none.
-pub async fn elsewhere(handle: &ProviderQueries, workload: Option<&WorkloadName>) -> Vec<OutageView> {
+/// Queries the other nodes of this zone for their outages. Nodes of earlier releases report none.
+pub async fn remote_outages(handle: &ProviderQueries, workload: Option<&WorkloadName>) -> Vec<OutageView> {
     let name = workload.cloned();
     let nodes = handle.actor.ask(move |node| users_of_providers(node, name)).await.unwrap_or_default();
     let query = async |(node, name): (NodeId, String)| {
-        let response = timeout(QUERY_TIMEOUT, ask_outages(&handle.net, node, workload)).await;
-        // The text is printed on a terminal.
+        let response = timeout(QUERY_TIMEOUT, query_outages(&handle.net, node, workload)).await;
+        // Replace control characters, because the text is printed on a terminal.
         let plain = |text: String| text.replace(char::is_control, " ");
         let view = |outage: OutageView| OutageView {
             name: plain(outage.name),
@@ -61,7 +61,7 @@ pub async fn elsewhere(handle: &ProviderQueries, workload: Option<&WorkloadName>
     join_all(nodes.into_iter().map(query)).await.concat()
 }
 
-/// The other live nodes that run a workload with an external provider, with their names.
+/// Returns the other live nodes that run a workload with an external provider, with their names.
 fn users_of_providers(node: &Node, workload: Option<WorkloadName>) -> Vec<(NodeId, String)> {
     let mut names = workload
         .map_or_else(|| node.workloads().into_iter().map(|known| known.name).collect(), |name| vec![name]);
@@ -76,11 +76,11 @@ fn users_of_providers(node: &Node, workload: Option<WorkloadName>) -> Vec<(NodeI
 }
 
 /// Queries a node for the failing providers of one workload, or of all.
-async fn ask_outages(
+async fn query_outages(
     net: &Net,
     node: NodeId,
     workload: Option<&WorkloadName>,
 ) -> io::Result<Vec<OutageView>> {
-    let mut recv = query::question(net, node, if workload.is_some() { 12 } else { 13 }, workload).await?;
+    let mut recv = query::send_query(net, node, if workload.is_some() { 12 } else { 13 }, workload).await?;
     frame::read_sole_head("a node's failing providers", &mut recv, RESPONSE_BYTES_MAX).await
 }

@@ -1,5 +1,6 @@
-//! What claims do not say of replicas: since when they are as they are, why one failed, and what can be called
-//! of them. Each node knows it of those that it holds, and asks the others for theirs.
+//! Replica details that claims do not contain: time in the current phase, failure reason and exported
+//! functions. Each node has these details for the replicas that it holds, and queries other holders for
+//! theirs.
 
 use crate::clock::wall_now;
 use crate::inbox::ActorHandle;
@@ -21,13 +22,13 @@ use std::io;
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// The longest answer of one node. What does not fit has no age.
-pub const ANSWER_BYTES_MAX: usize = 1024 * 1024;
-/// Nodes that are asked for one list.
+/// Maximum size of one node's response. Replicas that do not fit are shown without an age.
+pub const RESPONSE_BYTES_MAX: usize = 1024 * 1024;
+/// Maximum number of nodes that are queried for one listing.
 const NODES_MAX: usize = 256;
-/// A node that has not answered by then is passed over.
-const PATIENCE: Duration = Duration::from_secs(2);
-/// So much of a reason stands beside a replica: `why` has all of it.
+/// Time after which a node that has not responded is skipped.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
+/// Maximum length of the failure reason shown beside a replica. `why` shows the full reason.
 const REASON_CHARS_MAX: usize = 160;
 
 /// Queries the nodes that hold replicas.
@@ -39,28 +40,28 @@ pub struct ReplicaQueries {
     pub services: Services,
 }
 
-/// What a node says of the replicas that it holds.
+/// A node's report on the replicas that it holds.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Encode, Decode)]
 #[cbor(map)]
-pub struct Held {
+pub struct HolderReport {
     #[n(0)]
-    replicas: Vec<Replica>,
-    /// Of the workload that was asked for, where it runs there.
+    replicas: Vec<ReplicaDetails>,
+    /// The exported functions of the queried workload, if it runs on the reporting node.
     #[n(1)]
     functions: Vec<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
-struct Replica {
+struct ReplicaDetails {
     #[n(0)]
     workload: WorkloadName,
     #[n(1)]
     slot: u32,
-    /// How long it has been in its phase.
+    /// Time that the replica has spent in its current phase.
     #[n(2)]
     since_ms: u64,
-    /// Why nothing runs, where it failed.
+    /// The failure reason, if the replica failed.
     #[n(3)]
     failure: Option<String>,
 }
@@ -71,56 +72,58 @@ pub async fn instances(handle: &ReplicaQueries) -> Vec<InstanceView> {
         node.workloads().iter().flat_map(|report| view::instances(node, report)).collect::<Vec<_>>()
     };
     let mut instances = handle.actor.ask(all).await.unwrap_or_default();
-    complete(handle, &mut instances);
+    add_local_failures(handle, &mut instances);
     instances
 }
 
-/// Adds to replicas what their holders say of them, as far as these answer in time, and gives what can be called of
-/// the workload.
-pub async fn ask(
+/// Queries the holders of `instances`, and adds the details from those that respond in time. Returns the
+/// workload's exported functions.
+pub async fn query_holders(
     handle: &ReplicaQueries,
     workload: Option<&WorkloadName>,
     instances: &mut [InstanceView],
 ) -> Vec<String> {
     let me = handle.actor.id();
     let mut holders: BTreeSet<NodeId> = instances.iter().filter_map(|instance| instance.node).collect();
-    // Whoever is not there would only be waited for.
+    // Skip holders that are not alive, because their queries would only time out.
     let alive = move |node: &Node| {
         holders.retain(|holder| *holder != me && node.sees_alive(*holder));
         holders
     };
     let ask = |node: NodeId| async move {
-        let held = timeout(PATIENCE, ask_held(&handle.net, node, workload)).await.ok()?.ok()?;
-        Some((node, held))
+        let report = timeout(QUERY_TIMEOUT, ask_held(&handle.net, node, workload)).await.ok()?.ok()?;
+        Some((node, report))
     };
-    let asked = handle.actor.ask(alive).await.unwrap_or_default().into_iter().take(NODES_MAX).map(ask);
-    let mut answers: BTreeMap<NodeId, Held> = join_all(asked).await.into_iter().flatten().collect();
-    let functions = answers.values_mut().map(|held| std::mem::take(&mut held.functions));
+    let queries = handle.actor.ask(alive).await.unwrap_or_default().into_iter().take(NODES_MAX).map(ask);
+    let mut reports: BTreeMap<NodeId, HolderReport> = join_all(queries).await.into_iter().flatten().collect();
+    let functions = reports.values_mut().map(|report| std::mem::take(&mut report.functions));
     let functions = functions.max_by_key(Vec::len).unwrap_or_default();
-    tell(instances, answers);
+    apply_reports(instances, reports);
     functions
 }
 
-/// Adds what holders say. Nobody is believed about what it does not hold.
-fn tell(instances: &mut [InstanceView], answers: BTreeMap<NodeId, Held>) {
-    let by_slot = |(node, held): (NodeId, Held)| {
-        held.replicas
+/// Adds the holders' reports to `instances`. Ignores reports about replicas that the reporting node does not
+/// hold.
+fn apply_reports(instances: &mut [InstanceView], reports: BTreeMap<NodeId, HolderReport>) {
+    let by_slot = |(node, report): (NodeId, HolderReport)| {
+        report
+            .replicas
             .into_iter()
             .map(move |replica| ((node, replica.workload.clone(), replica.slot), replica))
     };
-    let told: BTreeMap<_, Replica> = answers.into_iter().flat_map(by_slot).collect();
+    let details: BTreeMap<_, ReplicaDetails> = reports.into_iter().flat_map(by_slot).collect();
     for instance in instances {
         let Some(node) = instance.node else { continue };
-        let Some(replica) = told.get(&(node, instance.workload.clone(), instance.slot)) else { continue };
+        let Some(replica) = details.get(&(node, instance.workload.clone(), instance.slot)) else { continue };
         instance.since_ms = replica.since_ms.max(1);
-        if let Some(reason) = replica.failure.as_ref().filter(|_| is_to_run(instance)) {
-            fail(instance, reason);
+        if let Some(reason) = replica.failure.as_ref().filter(|_| is_pending(instance)) {
+            mark_failed(instance, reason);
         }
     }
 }
 
-/// Tells a member how the replicas are that this node holds.
-pub async fn answer(
+/// Sends a member the details of the replicas that this node holds.
+pub async fn send_report(
     handle: &ReplicaQueries,
     send: &mut SendStream,
     workload: &WorkloadName,
@@ -135,46 +138,49 @@ pub async fn answer(
         own
     };
     let mut own = handle.actor.ask(own).await.unwrap_or_default();
-    complete(handle, &mut own);
-    let replica = |instance: InstanceView| Replica {
+    add_local_failures(handle, &mut own);
+    let replica = |instance: InstanceView| ReplicaDetails {
         workload: instance.workload,
         slot: instance.slot,
         since_ms: instance.since_ms,
         failure: (instance.phase == Phase::Failed).then_some(instance.note),
     };
     let replicas = own.into_iter().map(replica).collect();
-    let mut held = Held { replicas, functions: handle.services.functions(workload) };
+    let mut report = HolderReport { replicas, functions: handle.services.functions(workload) };
     let head = loop {
-        match frame::head_bytes(&held, ANSWER_BYTES_MAX) {
+        match frame::head_bytes(&report, RESPONSE_BYTES_MAX) {
             Some(head) => break head,
-            None if held.replicas.is_empty() => return Err(io::Error::other("its functions are too many")),
-            None => held.replicas.truncate(held.replicas.len() / 2),
+            None if report.replicas.is_empty() => {
+                return Err(io::Error::other("the workload exports too many functions to report"));
+            }
+            None => report.replicas.truncate(report.replicas.len() / 2),
         }
     };
-    timeout(PATIENCE, send.write_all(&head)).await??;
+    timeout(QUERY_TIMEOUT, send.write_all(&head)).await??;
     send.finish()
 }
 
-/// Adds to this node's own replicas what only its events say: of one that failed, since when and why.
-pub fn complete(handle: &ReplicaQueries, instances: &mut [InstanceView]) {
+/// Adds the time and reason of failures to this node's own replicas. Only the node's events contain these
+/// details.
+pub fn add_local_failures(handle: &ReplicaQueries, instances: &mut [InstanceView]) {
     let me = handle.actor.id();
-    let is_own = |instance: &InstanceView| instance.node == Some(me) && is_to_run(instance);
+    let is_own = |instance: &InstanceView| instance.node == Some(me) && is_pending(instance);
     let slots = instances.iter().filter(|instance| is_own(instance));
     let own: BTreeSet<(WorkloadName, u32)> = slots.map(|own| (own.workload.clone(), own.slot)).collect();
     if own.is_empty() {
         return;
     }
     let events = handle.events.events_that(|event| slot_of(event).is_some_and(|slot| own.contains(&slot)));
-    let failures = failures(events);
+    let failures = last_failures(events);
     for instance in instances.iter_mut().filter(|instance| is_own(instance)) {
         if let Some(failure) = failures.get(&(instance.workload.clone(), instance.slot)) {
-            failure.tell(instance, wall_now().0);
+            failure.apply_to(instance, wall_now().0);
         }
     }
 }
 
-/// Whether it does not run, and shall.
-fn is_to_run(instance: &InstanceView) -> bool {
+/// Returns whether the replica is supposed to run but is not running yet.
+fn is_pending(instance: &InstanceView) -> bool {
     matches!(instance.phase, Phase::Claimed | Phase::Fetching | Phase::Compiling | Phase::Starting)
 }
 
@@ -186,45 +192,45 @@ fn slot_of(event: &Event) -> Option<(WorkloadName, u32)> {
 struct Failure {
     at_ms: u64,
     reason: String,
-    /// Whether nothing has happened since.
-    is_last: bool,
+    /// Whether the failure is the slot's most recent event.
+    is_latest_event: bool,
 }
 
 impl Failure {
-    fn tell(&self, instance: &mut InstanceView, now_ms: u64) {
-        // Since then it has not run, though its slot is in the same hands.
+    fn apply_to(&self, instance: &mut InstanceView, now_ms: u64) {
+        // The replica has not run since the failure, although the slot has the same holder.
         instance.since_ms = instance.since_ms.min(now_ms.saturating_sub(self.at_ms)).max(1);
-        if self.is_last && instance.phase == Phase::Claimed {
-            fail(instance, &self.reason);
+        if self.is_latest_event && instance.phase == Phase::Claimed {
+            mark_failed(instance, &self.reason);
         }
     }
 }
 
-/// From events in their order.
-fn failures(events: Vec<Event>) -> BTreeMap<(WorkloadName, u32), Failure> {
+/// Returns the last failure of each slot, given events in chronological order.
+fn last_failures(events: Vec<Event>) -> BTreeMap<(WorkloadName, u32), Failure> {
     let mut failures = BTreeMap::<_, Failure>::new();
     for event in events {
         let Some(slot) = slot_of(&event) else { continue };
         if matches!(event.kind, EventKind::Failed | EventKind::FetchFailed) {
             let reason = event.cause.unwrap_or(event.text);
-            failures.insert(slot, Failure { at_ms: event.at_ms, reason, is_last: true });
+            failures.insert(slot, Failure { at_ms: event.at_ms, reason, is_latest_event: true });
         } else if let Some(failure) = failures.get_mut(&slot) {
-            failure.is_last = false;
+            failure.is_latest_event = false;
         }
     }
     failures
 }
 
-fn fail(instance: &mut InstanceView, reason: &str) {
+fn mark_failed(instance: &mut InstanceView, reason: &str) {
     instance.phase = Phase::Failed;
     let line = without_backtrace(reason).lines().next().unwrap_or_default();
     instance.note = line.chars().take(REASON_CHARS_MAX).collect();
 }
 
-/// How the replicas are that a node holds. One of an earlier version does not know the question.
-async fn ask_held(net: &Net, node: NodeId, workload: Option<&WorkloadName>) -> io::Result<Held> {
-    let mut recv = query::question(net, node, 6, workload).await?;
-    frame::read_sole_head("what a node says of its replicas", &mut recv, ANSWER_BYTES_MAX).await
+/// Queries a node for the state of the replicas that it holds. Earlier versions do not support this query.
+async fn ask_held(net: &Net, node: NodeId, workload: Option<&WorkloadName>) -> io::Result<HolderReport> {
+    let mut recv = query::send_query(net, node, 6, workload).await?;
+    frame::read_sole_head("a node's replica report", &mut recv, RESPONSE_BYTES_MAX).await
 }
 
 #[cfg(test)]
@@ -257,11 +263,11 @@ mod tests {
     }
 
     #[test]
-    fn what_failed_counts_from_its_failure_and_says_why() {
+    fn failed_replica_shows_time_since_failure_and_reason() {
         let after = |events: Vec<Event>, phase| {
             let mut instance = instance(0, phase, 90_000);
-            let all = failures(events);
-            all.values().for_each(|failure| failure.tell(&mut instance, 100_000));
+            let all = last_failures(events);
+            all.values().for_each(|failure| failure.apply_to(&mut instance, 100_000));
             (instance.phase, instance.since_ms, instance.note)
         };
         let failed = || {
@@ -274,7 +280,7 @@ mod tests {
         assert_eq!(after(vec![failed()], Phase::Claimed), (Phase::Failed, 3_000, "it trapped".to_owned()));
         let again = event(98_000, EventKind::FetchDone, None);
         assert_eq!(after(vec![failed(), again], Phase::Compiling), (Phase::Compiling, 3_000, String::new()));
-        // It failed here before, was given up, and was claimed anew.
+        // The slot failed on this node earlier, was released, and was claimed again.
         let mut before = vec![event(1_000, EventKind::Failed, None), event(10_000, EventKind::Claim, None)];
         assert_eq!(after(before.clone(), Phase::Claimed), (Phase::Claimed, 90_000, String::new()));
         before.push(failed());
@@ -283,8 +289,8 @@ mod tests {
     }
 
     #[test]
-    fn a_holder_tells_of_its_own_replicas_alone() {
-        let replica = |slot, since_ms, failure: Option<&str>| Replica {
+    fn holder_report_applies_only_to_its_own_replicas() {
+        let replica = |slot, since_ms, failure: Option<&str>| ReplicaDetails {
             workload: "hello".parse().unwrap(),
             slot,
             since_ms,
@@ -296,16 +302,16 @@ mod tests {
             InstanceView { node: Some(NodeId([3; 32])), ..instance(2, Phase::Running, 0) },
         ];
         let replicas = vec![replica(0, 7_000, None), replica(1, 0, Some("no memory")), replica(2, 9, None)];
-        let held = Held { replicas, functions: vec!["greet".to_owned()] };
+        let held = HolderReport { replicas, functions: vec!["greet".to_owned()] };
         // The bytes that other versions read and write.
-        let one = Held { replicas: vec![replica(1, 9, Some("x"))], functions: Vec::new() };
+        let one = HolderReport { replicas: vec![replica(1, 9, Some("x"))], functions: Vec::new() };
         let bytes = minicbor::to_vec(&one).unwrap();
         assert_eq!(data_encoding::HEXLOWER.encode(&bytes), "a20081a4006568656c6c6f010102090361780180");
-        assert_eq!(minicbor::decode::<Held>(&bytes).unwrap(), one);
-        tell(&mut instances, [(HOLDER, held)].into());
-        let told = instances.map(|instance| (instance.phase, instance.since_ms, instance.note));
+        assert_eq!(minicbor::decode::<HolderReport>(&bytes).unwrap(), one);
+        apply_reports(&mut instances, [(HOLDER, held)].into());
+        let actual = instances.map(|instance| (instance.phase, instance.since_ms, instance.note));
         let expected =
             [(Phase::Running, 7_000, ""), (Phase::Failed, 1, "no memory"), (Phase::Running, 0, "")];
-        assert_eq!(told, expected.map(|(phase, since, note)| (phase, since, note.to_owned())));
+        assert_eq!(actual, expected.map(|(phase, since, note)| (phase, since, note.to_owned())));
     }
 }

@@ -1,7 +1,8 @@
-//! Other zones, as their own members see them, for whoever looks at the whole mesh. Records of nodes and claims
-//! stay in their zone, so that gateways are asked: by another gateway, and by others through one of their own.
+//! A cache of the state of remote zones, as reported by their own members, for views of the whole mesh. Node
+//! records and claims stay in their zone, so gateways must be queried: directly by another gateway, and by
+//! other nodes through a gateway of their own zone.
 //!
-//! What comes is as true as the member that says it. It is shown, and nothing is decided by it.
+//! A report is only as trustworthy as the member that sent it. It is displayed, but never used for decisions.
 
 use super::replicas::{self, ReplicaQueries};
 use crate::clock::{MeshClock, wall_now};
@@ -21,20 +22,20 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
-/// What one node tells, in all.
-pub const ANSWER_BYTES_MAX: usize = 8 * 1024 * 1024;
-/// Zones that are shown.
+/// Maximum size of one node's response.
+pub const RESPONSE_BYTES_MAX: usize = 8 * 1024 * 1024;
+/// Maximum number of remote zones that are shown.
 const ZONES_MAX: usize = 64;
-/// Nodes of a zone that are told: as many as it may have.
+/// Maximum number of nodes in a zone's report. Equals the maximum size of a zone.
 const NODES_MAX: usize = 1_024;
-/// Replicas of a zone that are told.
+/// Maximum number of replicas in a zone's report.
 const INSTANCES_MAX: usize = 2_000;
-/// Nobody is asked again before.
-const AGAIN: Duration = Duration::from_secs(3);
-/// A gateway answers by then, or is passed over.
-const PATIENCE: Duration = Duration::from_secs(3);
-/// What was told is shown for so long, with its age.
-const FORGOTTEN_AFTER_MS: u64 = 15 * 60 * 1_000;
+/// Minimum interval between refreshes.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(3);
+/// Time after which a gateway that has not responded is skipped.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
+/// Time for which a zone's last report is shown, together with its age.
+const REPORT_TTL_MS: u64 = 15 * 60 * 1_000;
 
 /// Queries the gateways of other zones.
 #[derive(Clone)]
@@ -48,14 +49,14 @@ pub struct ZoneQueries {
     pub beyond: Arc<Beyond>,
 }
 
-/// What other zones told last.
+/// A cache of the latest report from each remote zone.
 #[derive(Default)]
 pub struct Beyond(Mutex<State>);
 
 #[derive(Default)]
 struct State {
     zones: BTreeMap<String, ZoneContent>,
-    asked: Option<Instant>,
+    last_refresh: Option<Instant>,
 }
 
 impl Beyond {
@@ -64,33 +65,34 @@ impl Beyond {
     }
 }
 
-/// Zones in JSON, as the admin API has them: the types are the same.
+/// The response to a zone query. Contains the zones as JSON, with the same types as the admin API.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
-pub struct Told {
+pub struct ZonesResponse {
     #[n(0)]
     #[cbor(with = "minicbor::bytes")]
     zones: Vec<u8>,
 }
 
-/// What was told, at once; others are asked anew beside it, if that was a while ago.
-pub fn known(handle: &ZoneQueries) -> Vec<ZoneContent> {
+/// Returns the cached reports immediately, and starts a background refresh if one is due.
+pub fn cached_zones(handle: &ZoneQueries) -> Vec<ZoneContent> {
     let mut state = handle.beyond.state();
-    if state.asked.is_none_or(|at| at.elapsed() > AGAIN) {
-        state.asked = Some(Instant::now());
+    if state.last_refresh.is_none_or(|at| at.elapsed() > REFRESH_INTERVAL) {
+        state.last_refresh = Some(Instant::now());
         let handle = handle.clone();
-        tokio::spawn(async move { ask(&handle).await });
+        tokio::spawn(async move { refresh(&handle).await });
     }
     state.zones.values().cloned().collect()
 }
 
-/// Tells a member of this zone, or of the others.
-pub async fn answer(handle: &ZoneQueries, others: bool) -> Told {
-    let zones = if others { known(handle) } else { vec![own(handle).await] };
-    Told { zones: serde_json::to_vec(&zones).unwrap_or_default() }
+/// Builds the response to a member's zone query: the cached remote zones if `others` is set, and otherwise
+/// this node's zone.
+pub async fn build_response(handle: &ZoneQueries, others: bool) -> ZonesResponse {
+    let zones = if others { cached_zones(handle) } else { vec![local_zone(handle).await] };
+    ZonesResponse { zones: serde_json::to_vec(&zones).unwrap_or_default() }
 }
 
-async fn own(handle: &ZoneQueries) -> ZoneContent {
+async fn local_zone(handle: &ZoneQueries) -> ZoneContent {
     let (nodes, mut instances, sky) = tokio::join!(
         handle.actor.ask(view::nodes),
         replicas::instances(&handle.replicas),
@@ -103,8 +105,9 @@ async fn own(handle: &ZoneQueries) -> ZoneContent {
     ZoneContent::new(handle.zone.clone(), wall_now().0, nodes, instances, sky)
 }
 
-/// Asks a gateway of each other zone, or where this node has no link to them, one of its own zone.
-pub async fn ask(handle: &ZoneQueries) {
+/// Refreshes the cache from a gateway of each remote zone or, if this node is linked to none of them, from a
+/// gateway of its own zone.
+pub async fn refresh(handle: &ZoneQueries) {
     let zones = handle.actor.ask(Node::zones).await.unwrap_or_default();
     if zones.len() < 2 {
         handle.beyond.state().zones.clear();
@@ -114,42 +117,43 @@ pub async fn ask(handle: &ZoneQueries) {
     let others = zones.iter().filter(|zone| !zone.own).take(ZONES_MAX);
     let gateways: Vec<NodeId> =
         others.clone().filter_map(|zone| zone.gateways.iter().find(is_linked)).copied().collect();
-    let told = if gateways.is_empty() {
+    let reports = if gateways.is_empty() {
         let own = zones.iter().filter(|zone| zone.own).flat_map(|zone| &zone.gateways);
         match own.filter(|node| **node != handle.actor.id()).find(is_linked) {
-            Some(gateway) => read(handle, *gateway, true).await,
+            Some(gateway) => query_gateway(handle, *gateway, true).await,
             None => Vec::new(),
         }
     } else {
-        join_all(gateways.into_iter().map(|gateway| read(handle, gateway, false))).await.concat()
+        join_all(gateways.into_iter().map(|gateway| query_gateway(handle, gateway, false))).await.concat()
     };
     let names: BTreeSet<&str> = others.map(|zone| zone.name.as_str()).collect();
-    let here: BTreeSet<NodeId> = handle.actor.ask(|node| node.known().collect()).await.unwrap_or_default();
+    let local_nodes: BTreeSet<NodeId> =
+        handle.actor.ask(|node| node.known().collect()).await.unwrap_or_default();
     let now = wall_now().0;
     let mut state = handle.beyond.state();
-    for content in told.into_iter().filter(|content| names.contains(content.zone.as_str())) {
-        state.zones.insert(content.zone.clone(), checked(content, &here, now));
+    for content in reports.into_iter().filter(|content| names.contains(content.zone.as_str())) {
+        state.zones.insert(content.zone.clone(), sanitize_report(content, &local_nodes, now));
     }
-    // One that does not answer is shown as it was, until that is too old to tell anything.
+    // An unresponsive zone keeps its last report until that report expires.
     state.zones.retain(|name, content| {
-        names.contains(name.as_str()) && now.saturating_sub(content.at_ms) < FORGOTTEN_AFTER_MS
+        names.contains(name.as_str()) && now.saturating_sub(content.at_ms) < REPORT_TTL_MS
     });
 }
 
-async fn read(handle: &ZoneQueries, gateway: NodeId, others: bool) -> Vec<ZoneContent> {
-    let told = timeout(PATIENCE, ask_zones(&handle.net, gateway, others)).await;
-    // A node of an earlier version does not know the question.
-    let zones = told.ok().and_then(Result::ok).map(|told| told.zones).unwrap_or_default();
+async fn query_gateway(handle: &ZoneQueries, gateway: NodeId, others: bool) -> Vec<ZoneContent> {
+    let response = timeout(QUERY_TIMEOUT, ask_zones(&handle.net, gateway, others)).await;
+    // A node of an earlier version does not support this query.
+    let zones = response.ok().and_then(Result::ok).map(|response| response.zones).unwrap_or_default();
     serde_json::from_slice(&zones).unwrap_or_default()
 }
 
-/// Of what a zone tells, what it can know: about its own nodes, and not about those that this node knows itself.
-fn checked(mut content: ZoneContent, here: &BTreeSet<NodeId>, now: u64) -> ZoneContent {
+/// Restricts a zone's report to the zone's own nodes, excluding nodes for which this node has records itself.
+fn sanitize_report(mut content: ZoneContent, local_nodes: &BTreeSet<NodeId>, now: u64) -> ZoneContent {
     content.at_ms = content.at_ms.min(now);
-    content.nodes.retain(|node| node.zone == content.zone && !here.contains(&node.id));
+    content.nodes.retain(|node| node.zone == content.zone && !local_nodes.contains(&node.id));
     content.nodes.truncate(NODES_MAX);
     for node in &mut content.nodes {
-        // As far as it is from the one that told of it, which says nothing here.
+        // These fields are relative to the reporting node, and meaningless on this one.
         (node.this, node.rtt_us) = (false, None);
     }
     let theirs: BTreeSet<NodeId> = content.nodes.iter().map(|node| node.id).collect();
@@ -162,10 +166,10 @@ fn checked(mut content: ZoneContent, here: &BTreeSet<NodeId>, now: u64) -> ZoneC
     content
 }
 
-/// What a node tells of its own zone, or of the others.
-async fn ask_zones(net: &Net, node: NodeId, others: bool) -> io::Result<Told> {
-    let mut recv = query::question(net, node, if others { 8 } else { 7 }, None).await?;
-    frame::read_sole_head("what a node tells of zones", &mut recv, ANSWER_BYTES_MAX).await
+/// Queries a node for the contents of its own zone or, if `others` is set, of the other zones.
+async fn ask_zones(net: &Net, node: NodeId, others: bool) -> io::Result<ZonesResponse> {
+    let mut recv = query::send_query(net, node, if others { 8 } else { 7 }, None).await?;
+    frame::read_sole_head("a node's zone report", &mut recv, RESPONSE_BYTES_MAX).await
 }
 
 #[cfg(test)]
@@ -192,14 +196,14 @@ mod tests {
     }
 
     #[test]
-    fn a_zone_tells_of_its_own_nodes_alone() {
+    fn zone_report_is_restricted_to_its_own_nodes() {
         let nodes = vec![node(1, "south"), node(2, "south"), node(3, "north")];
         let instances = vec![instance(1), instance(2), instance(3), instance(4)];
         let content = ZoneContent::new("south".to_owned(), 99, nodes, instances, Sky::default());
-        let content = checked(content, &BTreeSet::from([NodeId([2; 32])]), 50);
+        let content = sanitize_report(content, &BTreeSet::from([NodeId([2; 32])]), 50);
         assert_eq!(content.nodes.iter().map(|node| node.id.0[0]).collect::<Vec<_>>(), [1]);
         assert_eq!((content.nodes[0].this, content.nodes[0].rtt_us), (false, None));
         assert_eq!(content.instances.len(), 1);
-        assert_eq!(content.at_ms, 50, "nobody tells of what will be");
+        assert_eq!(content.at_ms, 50, "a report cannot be dated in the future");
     }
 }

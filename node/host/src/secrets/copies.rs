@@ -1,15 +1,16 @@
-//! The IO of [`orbweave_core::secrets::copies`]: taking a census, and sending and deleting spare copies.
+//! Performs the I/O for [`orbweave_core::secrets::copies`]: takes a census of which nodes hold each secret,
+//! and sends and deletes spare copies.
 
 use super::SecretsHandle;
 use super::keyring::Value;
-use super::{pause, review};
+use super::{retry_delay, sync_keyring};
 use futures::future::{BoxFuture, join_all};
 use futures::stream::FuturesUnordered;
 use futures::{StreamExt, stream};
 use orbweave_api::secret::{SecretCopies, SecretRisk};
 use orbweave_core::Node;
 use orbweave_core::cordon::Service;
-use orbweave_core::secrets::copies::{Census, Control, Extent, Inventory, SealedCopy};
+use orbweave_core::secrets::copies::{Census, CensusScope, ControlMessage, Inventory, SealedCopy};
 use orbweave_core::zone::{ZoneReport, ZoneState};
 use orbweave_ingress::frame;
 use orbweave_model::{Hash, NodeId, wire};
@@ -21,23 +22,24 @@ use tokio::time::{Instant, sleep, timeout};
 
 const CONTROL_BYTES_MAX: usize = 64 * 1024;
 const CENSUS_BYTES_MAX: usize = 8 << 20;
-/// The timeout of a query to one node. Each further level of a census adds as much.
-const QUERY_TIME: Duration = Duration::from_secs(1);
-const COPY_TIME: Duration = Duration::from_secs(5);
-/// Copies that are sent concurrently.
+/// Timeout of a query to one node. Each further level of a census adds the same amount.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
+const COPY_TIMEOUT: Duration = Duration::from_secs(5);
+/// Maximum number of copies that are sent concurrently.
 const COPIES_MAX: usize = 8;
 /// How often a holder checks for changes of membership, and how long a change must last before it acts.
 const POLL: Duration = Duration::from_secs(1);
 const DEBOUNCE: Duration = Duration::from_millis(100);
-/// Between two censuses without any change: on nodes that others query, and on the rest of a large zone.
+/// Interval between censuses while nothing changes: for nodes that others query, and for the remaining nodes
+/// of a large zone.
 const PERIOD: Duration = Duration::from_secs(60);
 const PERIOD_UNQUERIED: Duration = Duration::from_secs(600);
 /// How long a census is reused if it shows missing copies.
-const RECENT: Duration = Duration::from_secs(2);
+const INCOMPLETE_CENSUS_TTL: Duration = Duration::from_secs(2);
 
 /// The state whose change triggers a census.
 #[derive(PartialEq)]
-struct Situation {
+struct CensusInputs {
     values: BTreeSet<Hash>,
     saved: BTreeSet<Hash>,
     service: Service,
@@ -47,33 +49,33 @@ struct Situation {
 }
 
 /// The last census of the whole mesh.
-pub(super) struct Cached {
+pub(super) struct CachedCensus {
     census: Arc<Census>,
-    taken: Instant,
-    situation: Situation,
+    taken_at: Instant,
+    inputs: CensusInputs,
     copies: Vec<SecretCopies>,
 }
 
-fn queried(node: &Node, zones: &[ZoneReport], linked: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
+fn queried_nodes(node: &Node, zones: &[ZoneReport], linked: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
     let down = node.down();
     node.secrets()
-        .queried(zones, |peer| peer == node.id() || (linked.contains(&peer) && !down.contains(&peer)))
+        .nodes_to_query(zones, |peer| peer == node.id() || (linked.contains(&peer) && !down.contains(&peer)))
 }
 
-fn linked(handle: &SecretsHandle) -> BTreeSet<NodeId> {
+fn linked_peers(handle: &SecretsHandle) -> BTreeSet<NodeId> {
     handle.net.peers().into_iter().collect()
 }
 
-async fn situation(handle: &SecretsHandle) -> Option<Situation> {
-    let (linked, saved) = (linked(handle), handle.keyring.saved());
+async fn census_inputs(handle: &SecretsHandle) -> Option<CensusInputs> {
+    let (linked, saved) = (linked_peers(handle), handle.keyring.saved());
     let read = move |node: &Node| {
         let zones = node.zones();
-        let peers = Some(queried(node, &zones, &linked)).filter(|peers| peers.contains(&node.id()));
+        let peers = Some(queried_nodes(node, &zones, &linked)).filter(|peers| peers.contains(&node.id()));
         let remote =
             zones.iter().filter(|zone| !zone.own && zone.state != ZoneState::Lost && peers.is_some());
         let reachable =
             |zone: &ZoneReport| zone.gateways.iter().copied().filter(|g| linked.contains(g)).collect();
-        Situation {
+        CensusInputs {
             values: node.secrets().stored().filter_map(|stored| stored.secret.hash).collect(),
             saved,
             service: node.service(node.id()),
@@ -84,13 +86,13 @@ async fn situation(handle: &SecretsHandle) -> Option<Situation> {
     handle.actor.ask(read).await
 }
 
-/// Keeps three copies of the values that this node has, until it stops.
+/// Maintains three copies of each value that this node has, until the node stops.
 pub(super) async fn maintain(handle: &SecretsHandle) -> Option<()> {
     let (mut last, mut due, mut attempt) = (None, Instant::now(), 0);
     loop {
-        handle.keyring.until_any_saved().await;
+        handle.keyring.wait_until_any_saved().await;
         sleep(DEBOUNCE).await;
-        let now = situation(handle).await?;
+        let now = census_inputs(handle).await?;
         let period = if now.peers.is_empty() { PERIOD_UNQUERIED } else { PERIOD };
         if last.as_ref() != Some(&now) {
             (last, due, attempt) = (Some(now), Instant::now(), 0);
@@ -99,13 +101,13 @@ pub(super) async fn maintain(handle: &SecretsHandle) -> Option<()> {
         if due <= Instant::now() {
             let is_complete = repair(handle).await?;
             attempt = if is_complete { 0 } else { attempt + 1 };
-            due = Instant::now() + if is_complete { period } else { pause(attempt) };
+            due = Instant::now() + if is_complete { period } else { retry_delay(attempt) };
         }
         let _ = timeout(POLL.min(due - Instant::now()), handle.keyring.changed()).await;
     }
 }
 
-/// Sends missing copies and deletes surplus ones. True if none was missing.
+/// Sends missing copies and deletes surplus ones. Returns `Some(true)` if no copy was missing.
 async fn repair(handle: &SecretsHandle) -> Option<bool> {
     let census = census(handle).await?;
     let values = |node: &Node| {
@@ -116,14 +118,14 @@ async fn repair(handle: &SecretsHandle) -> Option<bool> {
     for (name, hash, home) in handle.actor.ask(values).await? {
         let Some(value) = keyring.value(&name, hash).filter(|value| value.is_saved()) else { continue };
         if census.is_surplus(hash, handle.actor.id()) {
-            let _turn = keyring.turn().await;
+            let _guard = keyring.lock_updates().await;
             keyring.release(&value).await;
         }
         is_complete &= census.is_complete(hash);
         let seal = |to| Some(SealedCopy { to, name: name.clone(), sealed: value.sealed_to(to)?.into() });
         missing.extend(census.targets(hash, &home).into_iter().filter_map(seal));
     }
-    let send = async |copy| drop(timeout(COPY_TIME, send_copy(handle, copy, true)).await);
+    let send = async |copy| drop(timeout(COPY_TIMEOUT, send_copy(handle, copy, true)).await);
     stream::iter(missing).for_each_concurrent(COPIES_MAX, send).await;
     Some(is_complete)
 }
@@ -135,7 +137,7 @@ async fn send_copy(handle: &SecretsHandle, copy: SealedCopy, is_sender: bool) ->
         _ if is_sender => *own_gateways(handle, &handle.actor.ask(Node::zones).await?).first()?,
         _ => return None,
     };
-    exchange(handle, next, &Control { census: None, copy: Some(copy) }, 1).await
+    exchange(handle, next, &ControlMessage { census: None, copy: Some(copy) }, 1).await
 }
 
 fn own_gateways(handle: &SecretsHandle, zones: &[ZoneReport]) -> Vec<NodeId> {
@@ -146,7 +148,7 @@ fn own_gateways(handle: &SecretsHandle, zones: &[ZoneReport]) -> Vec<NodeId> {
 async fn exchange(
     handle: &SecretsHandle,
     peer: NodeId,
-    control: &Control,
+    control: &ControlMessage,
     bytes_max: usize,
 ) -> Option<Vec<u8>> {
     let (mut send, mut recv) = handle.net.open(peer, StreamKind::Secret).await.ok()?;
@@ -155,25 +157,25 @@ async fn exchange(
     recv.read_to_end(bytes_max).await.ok()
 }
 
-/// The response to a peer.
-pub(super) async fn respond(handle: &SecretsHandle, control: Control) -> Option<Vec<u8>> {
+/// Handles a peer's census query or secret copy, and returns the response.
+pub(super) async fn respond(handle: &SecretsHandle, control: ControlMessage) -> Option<Vec<u8>> {
     match control {
-        Control { census: Some(extent), .. } => {
+        ControlMessage { census: Some(extent), .. } => {
             Some(wire::encode(&inventories(handle, extent, false).await?))
         }
-        Control { copy: Some(copy), .. } if copy.to == handle.actor.id() => {
+        ControlMessage { copy: Some(copy), .. } if copy.to == handle.actor.id() => {
             store(handle, copy).await.map(|()| vec![1])
         }
-        Control { copy, .. } => send_copy(handle, copy?, false).await,
+        ControlMessage { copy, .. } => send_copy(handle, copy?, false).await,
     }
 }
 
 /// Stores a copy if it is the value that the secret's record names.
 async fn store(handle: &SecretsHandle, SealedCopy { name, sealed, .. }: SealedCopy) -> Option<()> {
-    review(handle).await?;
+    sync_keyring(handle).await?;
     let keyring = &handle.keyring;
-    let _turn = keyring.turn().await;
-    let (signed, hash) = keyring.wanted(&name)?;
+    let _guard = keyring.lock_updates().await;
+    let (signed, hash) = keyring.desired_version(&name)?;
     if keyring.value(&name, hash).is_some_and(|value| value.is_saved()) {
         return Some(());
     }
@@ -186,11 +188,12 @@ async fn store(handle: &SecretsHandle, SealedCopy { name, sealed, .. }: SealedCo
     Some(())
 }
 
-/// Queries a peer. One that responds with nothing is too old to understand the query.
-async fn query(handle: &SecretsHandle, peer: NodeId, zone: &str, extent: Extent) -> Vec<Inventory> {
-    let control = Control { census: Some(extent), copy: None };
+/// Queries a peer for inventories. An empty response means that the peer's version does not support the
+/// query.
+async fn query(handle: &SecretsHandle, peer: NodeId, zone: &str, extent: CensusScope) -> Vec<Inventory> {
+    let control = ControlMessage { census: Some(extent), copy: None };
     let response =
-        timeout(QUERY_TIME * (extent as u32 + 1), exchange(handle, peer, &control, CENSUS_BYTES_MAX));
+        timeout(QUERY_TIMEOUT * (extent as u32 + 1), exchange(handle, peer, &control, CENSUS_BYTES_MAX));
     match response.await.ok().flatten() {
         Some(bytes) if bytes.is_empty() => {
             let zone = zone.to_owned();
@@ -207,7 +210,7 @@ async fn query_any(
     handle: &SecretsHandle,
     gateways: Vec<NodeId>,
     zone: &str,
-    extent: Extent,
+    extent: CensusScope,
 ) -> Vec<Inventory> {
     let mut found = Vec::new();
     let mut queries: FuturesUnordered<_> =
@@ -221,30 +224,32 @@ async fn query_any(
     found
 }
 
-/// This node's inventory first. Only the node that starts a census may pass it to a gateway of its own zone.
-async fn inventories(handle: &SecretsHandle, extent: Extent, is_first: bool) -> Option<Vec<Inventory>> {
-    let (linked, saved) = (linked(handle), handle.keyring.saved());
+/// Collects the inventories of `extent`, this node's first. Only the node that starts a census may forward it
+/// to a gateway of its own zone.
+async fn inventories(handle: &SecretsHandle, extent: CensusScope, is_first: bool) -> Option<Vec<Inventory>> {
+    let (linked, saved) = (linked_peers(handle), handle.keyring.saved());
     let read = move |node: &Node| {
-        let zones = if extent == Extent::Node { Vec::new() } else { node.zones() };
-        let mut peers = if extent == Extent::Node { BTreeSet::new() } else { queried(node, &zones, &linked) };
+        let zones = if extent == CensusScope::Node { Vec::new() } else { node.zones() };
+        let mut peers =
+            if extent == CensusScope::Node { BTreeSet::new() } else { queried_nodes(node, &zones, &linked) };
         peers.remove(&node.id());
         (node.secrets().inventory(node.name(node.id()), saved), peers, zones)
     };
     let (own, peers, zones) = handle.actor.ask(read).await?;
     let mut queries: Vec<BoxFuture<'_, Vec<Inventory>>> = Vec::new();
     for peer in peers {
-        queries.push(Box::pin(query(handle, peer, &own.zone, Extent::Node)));
+        queries.push(Box::pin(query(handle, peer, &own.zone, CensusScope::Node)));
     }
     let mut is_any_unlinked = false;
     let remote = zones.iter().filter(|zone| !zone.own && zone.state != ZoneState::Lost);
-    for zone in remote.filter(|_| extent == Extent::Mesh) {
+    for zone in remote.filter(|_| extent == CensusScope::Mesh) {
         let gateways: Vec<NodeId> = zone.gateways.iter().copied().filter(|g| handle.net.is_up(*g)).collect();
         is_any_unlinked |= gateways.is_empty();
-        queries.push(Box::pin(query_any(handle, gateways, &zone.name, Extent::Zone)));
+        queries.push(Box::pin(query_any(handle, gateways, &zone.name, CensusScope::Zone)));
     }
     let is_gateway = zones.iter().any(|zone| zone.gateways.contains(&handle.actor.id()));
     if is_first && is_any_unlinked && !is_gateway {
-        queries.push(Box::pin(query_any(handle, own_gateways(handle, &zones), &own.zone, Extent::Mesh)));
+        queries.push(Box::pin(query_any(handle, own_gateways(handle, &zones), &own.zone, CensusScope::Mesh)));
     }
     let others = join_all(queries).await;
     Some([own].into_iter().chain(others.into_iter().flatten()).collect())
@@ -252,75 +257,78 @@ async fn inventories(handle: &SecretsHandle, extent: Extent, is_first: bool) -> 
 
 /// Takes a census of the whole mesh.
 async fn census(handle: &SecretsHandle) -> Option<Arc<Census>> {
-    let (situation, taken) = (situation(handle).await?, Instant::now());
+    let (situation, taken) = (census_inputs(handle).await?, Instant::now());
     if situation.values.is_empty() {
-        *handle.keyring.cached() = None;
+        *handle.keyring.cached_census() = None;
         return Some(Arc::default());
     }
-    let inventories = inventories(handle, Extent::Mesh, true).await?;
+    let inventories = inventories(handle, CensusScope::Mesh, true).await?;
     let census =
         Arc::new(handle.actor.ask(move |node| node.secrets().census(inventories, &node.zones())).await?);
-    let copies = describe(handle, Some(Arc::clone(&census))).await;
-    *handle.keyring.cached() = Some(Cached { census: Arc::clone(&census), taken, situation, copies });
+    let copies = describe_copies(handle, Some(Arc::clone(&census))).await;
+    *handle.keyring.cached_census() =
+        Some(CachedCensus { census: Arc::clone(&census), taken_at: taken, inputs: situation, copies });
     Some(census)
 }
 
-/// The last census, unless it is old or the situation has changed.
+/// Returns the cached census, or takes a new one if the cached one is too old or its inputs have changed.
 async fn recent_census(handle: &SecretsHandle) -> Option<Arc<Census>> {
-    let now = situation(handle).await?;
-    let is_current = |cached: &&Cached| {
+    let now = census_inputs(handle).await?;
+    let is_current = |cached: &&CachedCensus| {
         let is_complete =
-            |value: &Hash| cached.census.holders(*value).count() >= cached.census.wanted(*value);
+            |value: &Hash| cached.census.holders(*value).count() >= cached.census.target_copy_count(*value);
         let period = if now.peers.is_empty() { PERIOD_UNQUERIED } else { PERIOD };
-        let life = if now.values.iter().all(is_complete) { period } else { RECENT };
-        cached.situation == now && cached.taken.elapsed() < life
+        let ttl = if now.values.iter().all(is_complete) { period } else { INCOMPLETE_CENSUS_TTL };
+        cached.inputs == now && cached.taken_at.elapsed() < ttl
     };
-    let cached = handle.keyring.cached().as_ref().filter(is_current).map(|cached| Arc::clone(&cached.census));
+    let cached =
+        handle.keyring.cached_census().as_ref().filter(is_current).map(|cached| Arc::clone(&cached.census));
     match cached {
         Some(census) => Some(census),
         None => census(handle).await,
     }
 }
 
-/// A linked holder of a value that a request has not passed yet.
-pub(super) async fn linked_holder(handle: &SecretsHandle, value: Hash, passed: &[NodeId]) -> Option<NodeId> {
+/// Returns a linked holder of a value that the request has not visited yet.
+pub(super) async fn linked_holder(handle: &SecretsHandle, value: Hash, visited: &[NodeId]) -> Option<NodeId> {
     let census = recent_census(handle).await?;
     let mut holders = census.holders(value).map(|holder| holder.node);
-    holders.find(|node| !passed.contains(node) && handle.net.is_up(*node))
+    holders.find(|node| !visited.contains(node) && handle.net.is_up(*node))
 }
 
-/// The copies of every secret, by a recent census.
+/// Returns the copies of every secret according to a recent census.
 pub async fn copies(handle: &SecretsHandle) -> Vec<SecretCopies> {
-    describe(handle, recent_census(handle).await).await
+    describe_copies(handle, recent_census(handle).await).await
 }
 
-/// The same by the last census, without waiting. An outdated one is repeated in the background.
-pub fn last_copies(handle: &SecretsHandle) -> Vec<SecretCopies> {
-    if let Some(turn) = handle.keyring.refresh_turn() {
+/// Returns the copies of every secret according to the cached census, without waiting. An outdated census is
+/// repeated in the background.
+pub fn cached_copies(handle: &SecretsHandle) -> Vec<SecretCopies> {
+    if let Some(guard) = handle.keyring.try_lock_refresh() {
         let handle = handle.clone();
         tokio::spawn(async move {
             recent_census(&handle).await;
-            drop(turn);
+            drop(guard);
         });
     }
-    let cached = handle.keyring.cached();
-    let recent = cached.as_ref().filter(|cached| cached.taken.elapsed() < PERIOD);
+    let cached = handle.keyring.cached_census();
+    let recent = cached.as_ref().filter(|cached| cached.taken_at.elapsed() < PERIOD);
     recent.map(|cached| cached.copies.clone()).unwrap_or_default()
 }
 
-/// The same by a new census.
+/// Returns the copies of every secret according to a new census.
 pub async fn current_copies(handle: &SecretsHandle) -> Vec<SecretCopies> {
-    describe(handle, census(handle).await).await
+    describe_copies(handle, census(handle).await).await
 }
 
-async fn describe(handle: &SecretsHandle, census: Option<Arc<Census>>) -> Vec<SecretCopies> {
+async fn describe_copies(handle: &SecretsHandle, census: Option<Arc<Census>>) -> Vec<SecretCopies> {
     let Some(census) = census else { return Vec::new() };
     let describe = move |node: &Node| {
         let views = node.secrets().stored().filter_map(|stored| {
             let value = stored.secret.hash?;
             let mut nodes: Vec<String> = census.holders(value).map(|holder| holder.name.clone()).collect();
             nodes.sort();
-            let (copies, wanted) = (nodes.len() as u32, census.wanted(value) as u32);
+            let (copies, wanted) = (nodes.len() as u32, census.target_copy_count(value) as u32);
             Some(SecretCopies {
                 name: stored.name.to_owned(),
                 copies,
@@ -334,7 +342,7 @@ async fn describe(handle: &SecretsHandle, census: Option<Arc<Census>>) -> Vec<Se
     handle.actor.ask(describe).await.unwrap_or_default()
 }
 
-/// The secrets that would lose a copy, not yet replaced, if a node stopped now.
+/// Returns the secrets that would lose a copy that has not been replaced yet if the given node stopped.
 pub async fn at_risk(handle: &SecretsHandle, stopping: NodeId) -> Vec<SecretRisk> {
     let Some(census) = census(handle).await else { return Vec::new() };
     let risks = move |node: &Node| {

@@ -1,12 +1,12 @@
-//! Requests for secrets, over streams of their own. The answer is the sealed value, or nothing.
+//! Requests for secret values over dedicated streams. The response is the sealed value, or empty.
 
 use super::SecretsHandle;
 use super::copies;
 use super::keyring::Value;
-use crate::peers::shares::Shares;
+use crate::peers::peer_limits::PeerSemaphores;
 use minicbor::{Decode, Decoder, decode};
 use orbweave_core::Node;
-use orbweave_core::secrets::copies::Control;
+use orbweave_core::secrets::copies::ControlMessage;
 use orbweave_core::secrets::{HOPS_MAX, Request, VALUE_BYTES_MAX};
 use orbweave_ingress::frame;
 use orbweave_model::{WorkloadName, limit};
@@ -15,32 +15,33 @@ use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
-/// A node's record and a job's ticket, and the little that stands beside them.
+/// Maximum size of a request: a node record, a job ticket and a few small fields.
 const REQUEST_BYTES_MAX: usize = 2 * limit::RECORD_BYTES_MAX + 1_024;
-const ANSWER_BYTES_MAX: usize = VALUE_BYTES_MAX + 1_024;
-/// For a request's whole way.
-const EXCHANGE_TIME: Duration = Duration::from_secs(8);
+const RESPONSE_BYTES_MAX: usize = VALUE_BYTES_MAX + 1_024;
+/// End-to-end timeout of a request, including all hops.
+const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(8);
 
-/// Requests that are served at once, and those of one peer. Others are asked again.
-static SERVES: Semaphore = Semaphore::const_new(128);
-static SHARES: Shares = Shares::new(16);
+/// Limits on concurrently served requests, in total and for each peer. Further requests are refused, and
+/// their senders retry.
+static REQUEST_PERMITS: Semaphore = Semaphore::const_new(128);
+static PEER_PERMITS: PeerSemaphores = PeerSemaphores::new(16);
 
 /// The head of a stream.
 enum Incoming {
     Request(Request),
-    Control(Control),
+    Control(ControlMessage),
 }
 
 impl<'b> Decode<'b, ()> for Incoming {
     fn decode(decoder: &mut Decoder<'b>, _: &mut ()) -> Result<Self, decode::Error> {
         match decoder.probe().decode()? {
-            Control { census: None, copy: None } => decoder.decode().map(Self::Request),
+            ControlMessage { census: None, copy: None } => decoder.decode().map(Self::Request),
             _ => decoder.decode().map(Self::Control),
         }
     }
 }
 
-/// One attempt to get a secret's value from another node.
+/// Makes one attempt to fetch a secret's value from another node.
 pub async fn fetch(
     handle: &SecretsHandle,
     name: String,
@@ -53,17 +54,19 @@ pub async fn fetch(
         Some((Request { ticket, ..request }, node.secrets().get(&name)?.1))
     };
     let (request, signed) = handle.actor.ask(request).await??;
-    let sealed = timeout(EXCHANGE_TIME, forward(handle, request.clone())).await.ok()??;
+    let sealed = timeout(EXCHANGE_TIMEOUT, forward(handle, request.clone())).await.ok()??;
     Value::new(request.name, signed, request.hash, handle.keyring.unseal(&sealed)?)
 }
 
-/// Answers a member, or asks the next node for it.
+/// Serves a member's request, or forwards it to the next node.
 pub async fn serve(handle: SecretsHandle, IncomingStream { peer, mut send, mut recv, .. }: IncomingStream) {
-    let (Ok(_any), Ok(_peer)) = (SERVES.try_acquire(), SHARES.of(peer).try_acquire_owned()) else {
+    let (Ok(_any), Ok(_peer)) =
+        (REQUEST_PERMITS.try_acquire(), PEER_PERMITS.for_peer(peer).try_acquire_owned())
+    else {
         // An empty response to a census would mean that this node is too old for it.
         return send.reset(0);
     };
-    let answer = async {
+    let respond = async {
         let request =
             match frame::read_head("a request for a secret", &mut recv, REQUEST_BYTES_MAX).await.ok()? {
                 Incoming::Request(request) => request,
@@ -79,7 +82,7 @@ pub async fn serve(handle: SecretsHandle, IncomingStream { peer, mut send, mut r
         };
         send.write_all(&sealed).await.ok()
     };
-    let _ = timeout(EXCHANGE_TIME, answer).await;
+    let _ = timeout(EXCHANGE_TIMEOUT, respond).await;
 }
 
 async fn forward(handle: &SecretsHandle, request: Request) -> Option<Vec<u8>> {
@@ -101,5 +104,5 @@ async fn forward(handle: &SecretsHandle, request: Request) -> Option<Vec<u8>> {
     let (mut send, mut recv) = handle.net.open(next, StreamKind::Secret).await.ok()?;
     send.write_all(&frame::head_bytes(&request, REQUEST_BYTES_MAX)?).await.ok()?;
     send.finish().ok()?;
-    recv.read_to_end(ANSWER_BYTES_MAX).await.ok()
+    recv.read_to_end(RESPONSE_BYTES_MAX).await.ok()
 }

@@ -1,6 +1,7 @@
-//! The values that this node has: in memory, and sealed to its own key in `sealed/`, so that it starts alone.
+//! The secret values that this node has. They are kept in memory, and in `sealed/` encrypted to the node's
+//! own key, so that the node can start without its peers.
 
-use super::copies::Cached;
+use super::copies::CachedCensus;
 use bytes::Bytes;
 use memchr::memmem;
 use minicbor::{Decode, Encode};
@@ -20,13 +21,14 @@ use tokio::sync::{Mutex, MutexGuard, OwnedMutexGuard, watch};
 use tokio::time::timeout;
 use zeroize::Zeroizing;
 
-/// A store waits so long for its login.
-const LOGIN_WAIT: Duration = Duration::from_secs(3);
-/// A shorter line of a value is found in every log, and is left there.
-const HIDDEN_BYTES_MIN: usize = 6;
-const HIDDEN: &[u8] = b"[secret]";
+/// Maximum time that a store waits for its login credentials.
+const LOGIN_TIMEOUT: Duration = Duration::from_secs(3);
+/// Minimum length of a secret's line that is redacted from logs. Shorter lines would match too much ordinary
+/// text.
+const REDACTED_BYTES_MIN: usize = 6;
+const REDACTED: &[u8] = b"[secret]";
 
-/// The secrets of one node. Clones are the same.
+/// The secrets of one node. Clones share the same state.
 #[derive(Clone)]
 pub struct Keyring(Arc<Shared>);
 
@@ -34,25 +36,25 @@ struct Shared {
     dir: StateDir,
     key: SecretKey,
     state: watch::Sender<State>,
-    turn: Mutex<()>,
-    census: std::sync::Mutex<Option<Cached>>,
-    refresh: Arc<Mutex<()>>,
+    update_lock: Mutex<()>,
+    census: std::sync::Mutex<Option<CachedCensus>>,
+    refresh_lock: Arc<Mutex<()>>,
 }
 
 #[derive(Default)]
 struct State {
-    wanted: BTreeMap<String, Wanted>,
+    wanted: BTreeMap<String, DesiredSecret>,
     values: BTreeMap<Hash, Arc<Value>>,
-    /// The value before each rotation, which a call that runs may still log.
-    former: BTreeMap<String, Arc<Value>>,
-    /// Secrets of replicas and jobs that run here.
+    /// The value of each secret before its last rotation, which a running call may still log.
+    previous_values: BTreeMap<String, Arc<Value>>,
+    /// The secrets that local replicas and jobs are using.
     pins: BTreeMap<String, Weak<()>>,
 }
 
 /// Why a value was not persisted.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum SaveError {
-    #[error("cannot draw random bytes")]
+    #[error("cannot generate random bytes")]
     Random,
     #[error(transparent)]
     Write(#[from] StateDirError),
@@ -60,12 +62,12 @@ pub(super) enum SaveError {
     Task(#[from] tokio::task::JoinError),
 }
 
-/// What the records say of a secret.
-pub(super) struct Wanted {
+/// The desired state of a secret, according to the records.
+pub(super) struct DesiredSecret {
     pub signed: Wall,
     pub hash: Option<Hash>,
     pub keep: Keep,
-    /// The value is kept, but no workload gets it: the key that set it is revoked.
+    /// Whether the value is stored but withheld from workloads, because the key that set it is revoked.
     pub is_withheld: bool,
 }
 
@@ -91,11 +93,12 @@ struct File {
 }
 
 impl Value {
-    /// None unless it is a text behind its salt, and has this hash.
+    /// Creates a value. Returns `None` unless `salted` is a salt followed by UTF-8 text within the size
+    /// limit, and matches `hash`.
     pub fn new(name: String, signed: Wall, hash: Hash, salted: Zeroizing<Vec<u8>>) -> Option<Self> {
         let text = str::from_utf8(salted.get(SALT_BYTES..)?).ok()?;
-        let is_good = text.len() <= VALUE_BYTES_MAX && Hash::of(&salted) == hash;
-        is_good.then(|| Self { name, signed, hash, salted, is_saved: AtomicBool::new(false) })
+        let is_valid = text.len() <= VALUE_BYTES_MAX && Hash::of(&salted) == hash;
+        is_valid.then(|| Self { name, signed, hash, salted, is_saved: AtomicBool::new(false) })
     }
 
     pub fn sealed_to(&self, node: NodeId) -> Option<Vec<u8>> {
@@ -112,8 +115,8 @@ impl Value {
 }
 
 impl State {
-    /// The value that the record names, or until that is here the last one before it.
-    fn served(&self, name: &str) -> Option<&Arc<Value>> {
+    /// Returns the value that the record names or, until that value arrives, the latest earlier one.
+    fn served_value(&self, name: &str) -> Option<&Arc<Value>> {
         let wanted = self.wanted.get(name).filter(|wanted| !wanted.is_withheld)?;
         let earlier =
             self.values.values().filter(|value| value.name == name && value.signed <= wanted.signed);
@@ -121,10 +124,11 @@ impl State {
         current.or_else(|| earlier.max_by_key(|value| value.signed))
     }
 
-    /// A value that is newer than the records stays: this node may have lost them, and have the only copy.
+    /// Returns whether a value can be deleted. A value that is newer than the records is retained, because
+    /// this node may have lost the records and have the only copy.
     fn is_obsolete(&self, value: &Value) -> bool {
         self.wanted.get(&value.name).filter(|wanted| value.signed <= wanted.signed).is_some_and(|wanted| {
-            let is_served = self.served(&value.name).is_some_and(|served| served.hash == value.hash);
+            let is_served = self.served_value(&value.name).is_some_and(|served| served.hash == value.hash);
             let is_needed = wanted.keep == Keep::Yes || self.pins.contains_key(&value.name);
             let is_copy = wanted.hash == Some(value.hash) && value.is_saved();
             !(is_copy || (is_served && is_needed))
@@ -133,11 +137,12 @@ impl State {
 }
 
 impl Keyring {
-    /// Reads what the node had. A file that is damaged is passed over: other nodes have the value.
+    /// Loads the node's saved secrets. Skips damaged files, because other nodes have the values.
     pub fn open(dir: StateDir, key: SecretKey) -> Self {
         let files = std::fs::read_dir(dir.sealed()).into_iter().flatten().flatten();
         let (state, turn, census, refresh) = Default::default();
-        let keyring = Self(Arc::new(Shared { dir, key, state, turn, census, refresh }));
+        let keyring =
+            Self(Arc::new(Shared { dir, key, state, update_lock: turn, census, refresh_lock: refresh }));
         for entry in files {
             let read = || {
                 let bytes = keyring.0.dir.read(&entry.path()).ok()?;
@@ -148,30 +153,30 @@ impl Keyring {
             match read() {
                 Some(value) => keyring.add(Value { is_saved: AtomicBool::new(true), ..value }),
                 None => {
-                    tracing::warn!("{} is no secret of this node, and is ignored", entry.path().display())
+                    tracing::warn!("ignoring {}, which is not a secret of this node", entry.path().display())
                 }
             }
         }
         keyring
     }
 
-    /// What a guest wrote, without any line of these secrets.
+    /// Redacts every line of the named secrets from a guest's output.
     pub fn hide<'a>(&self, names: impl Iterator<Item = &'a String>, mut bytes: Bytes) -> Bytes {
         let versions = |name: &String| {
             let state = self.0.state.borrow();
             let held = state.values.values().filter(|value| &value.name == name);
-            held.chain(state.former.get(name)).cloned().collect::<Vec<_>>()
+            held.chain(state.previous_values.get(name)).cloned().collect::<Vec<_>>()
         };
         let values: Vec<_> = names.flat_map(versions).collect();
         let lines = values.iter().flat_map(|value| value.text().lines()).map(str::trim);
         let mut lines: Vec<_> =
-            lines.filter(|line| (HIDDEN_BYTES_MIN..=bytes.len()).contains(&line.len())).collect();
-        // One may be part of another.
+            lines.filter(|line| (REDACTED_BYTES_MIN..=bytes.len()).contains(&line.len())).collect();
+        // Longest first, because one line may contain another.
         lines.sort_by_key(|line| std::cmp::Reverse(line.len()));
         for line in lines {
             let (mut hidden, mut from) = (Vec::new(), 0);
             for at in memmem::find_iter(&bytes, line) {
-                hidden.extend(bytes[from..at].iter().chain(HIDDEN));
+                hidden.extend(bytes[from..at].iter().chain(REDACTED));
                 from = at + line.len();
             }
             if from > 0 {
@@ -181,13 +186,15 @@ impl Keyring {
         bytes
     }
 
-    /// For reading the records and acting on them, so that older ones never follow newer ones.
-    pub(super) async fn turn(&self) -> MutexGuard<'_, ()> {
-        self.0.turn.lock().await
+    /// Acquires the lock for reading the records and acting on them, so that older records are never applied
+    /// after newer ones.
+    pub(super) async fn lock_updates(&self) -> MutexGuard<'_, ()> {
+        self.0.update_lock.lock().await
     }
 
-    /// Saves what this node is to keep, and forgets what it no longer needs.
-    pub(super) async fn follow(&self, wanted: BTreeMap<String, Wanted>) {
+    /// Applies the desired state: saves the values that this node must keep, and removes those that it does
+    /// not need.
+    pub(super) async fn apply_desired_state(&self, wanted: BTreeMap<String, DesiredSecret>) {
         let (mut unsaved, mut obsolete) = (Vec::new(), Vec::new());
         self.0.state.send_modify(|state| {
             state.wanted = wanted;
@@ -196,18 +203,18 @@ impl Keyring {
                 let is_kept = state.wanted.get(&value.name).is_some_and(|wanted| wanted.keep == Keep::Yes);
                 if state.is_obsolete(value) {
                     obsolete.push((value.name.clone(), value.hash));
-                    state.former.insert(value.name.clone(), Arc::clone(value));
+                    state.previous_values.insert(value.name.clone(), Arc::clone(value));
                 } else if is_kept && !value.is_saved.load(Relaxed) {
                     unsaved.push(Arc::clone(value));
                 }
             }
             state
-                .former
+                .previous_values
                 .retain(|name, _| state.wanted.get(name).is_some_and(|wanted| wanted.keep == Keep::Yes));
         });
         for value in unsaved {
             if let Err(why) = self.save(&value).await {
-                tracing::warn!("the secret {} is in memory alone: {why}", value.name);
+                tracing::warn!("the secret {} is only in memory: {why}", value.name);
                 obsolete.retain(|(name, _)| *name != value.name);
             }
         }
@@ -217,9 +224,9 @@ impl Keyring {
     }
 
     pub(super) fn add(&self, value: Value) {
-        // A core dump would have it in clear.
+        // A core dump would contain the value in plaintext.
         if let Err(error) = set_dumpable_behavior(DumpableBehavior::NotDumpable) {
-            tracing::warn!("cannot turn core dumps off, which would hold secrets: {error}");
+            tracing::warn!("cannot disable core dumps, which would contain secrets: {error}");
         }
         self.0.state.send_modify(|state| drop(state.values.insert(value.hash, Arc::new(value))));
     }
@@ -229,9 +236,9 @@ impl Keyring {
         let bytes = wire::encode(&File { name: value.name.clone(), signed: value.signed, sealed });
         let (dir, path) = (self.0.dir.clone(), self.path(value.hash));
         let write = tokio::task::spawn_blocking(move || {
-            let made = std::fs::create_dir_all(dir.sealed())
+            let created = std::fs::create_dir_all(dir.sealed())
                 .and_then(|()| std::fs::File::open(dir.path())?.sync_all());
-            made.map_err(io_error("make", &dir.sealed()))?;
+            created.map_err(io_error("make", &dir.sealed()))?;
             dir.write(&path, &bytes)
         });
         write.await??;
@@ -241,7 +248,7 @@ impl Keyring {
     }
 
     pub(super) async fn remove(&self, hash: Hash) {
-        // One that stays is found obsolete again at the next start.
+        // If the removal fails, the file is found to be obsolete again at the next start.
         let _ = tokio::fs::remove_file(self.path(hash)).await;
         self.0.state.send_modify(|state| drop(state.values.remove(&hash)));
     }
@@ -261,7 +268,7 @@ impl Keyring {
         }
     }
 
-    /// The values on the disk.
+    /// Returns the hashes of the values that are saved on disk.
     pub(super) fn saved(&self) -> BTreeSet<Hash> {
         self.0
             .state
@@ -273,7 +280,7 @@ impl Keyring {
             .collect()
     }
 
-    pub(super) async fn until_any_saved(&self) {
+    pub(super) async fn wait_until_any_saved(&self) {
         let mut states = self.0.state.subscribe();
         let _ = states.wait_for(|state| state.values.values().any(|value| value.is_saved())).await;
     }
@@ -282,21 +289,21 @@ impl Keyring {
         let _ = self.0.state.subscribe().changed().await;
     }
 
-    /// The date and the hash in a secret's record.
-    pub(super) fn wanted(&self, name: &str) -> Option<(Wall, Hash)> {
+    /// Returns the timestamp and hash in a secret's record.
+    pub(super) fn desired_version(&self, name: &str) -> Option<(Wall, Hash)> {
         self.0.state.borrow().wanted.get(name).and_then(|wanted| Some((wanted.signed, wanted.hash?)))
     }
 
-    /// None while a census runs in the background.
-    pub(super) fn refresh_turn(&self) -> Option<OwnedMutexGuard<()>> {
-        Arc::clone(&self.0.refresh).try_lock_owned().ok()
+    /// Tries to acquire the lock for a background census. Returns `None` if one is already running.
+    pub(super) fn try_lock_refresh(&self) -> Option<OwnedMutexGuard<()>> {
+        Arc::clone(&self.0.refresh_lock).try_lock_owned().ok()
     }
 
-    pub(super) fn cached(&self) -> std::sync::MutexGuard<'_, Option<Cached>> {
+    pub(super) fn cached_census(&self) -> std::sync::MutexGuard<'_, Option<CachedCensus>> {
         self.0.census.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Keeps a secret in memory for as long as what is returned.
+    /// Keeps a secret in memory until the returned guard is dropped.
     pub(super) fn pin(&self, name: &str) -> Arc<()> {
         let mut pin = Arc::default();
         self.0.state.send_modify(|state| match state.pins.get(name).and_then(Weak::upgrade) {
@@ -306,7 +313,7 @@ impl Keyring {
         pin
     }
 
-    /// What this node is to keep and lacks.
+    /// Returns the secrets that this node must keep but does not have.
     pub(super) fn missing(&self) -> BTreeMap<String, Hash> {
         let state = self.0.state.borrow();
         let kept = state.wanted.iter().filter(|(_, wanted)| wanted.keep == Keep::Yes && !wanted.is_withheld);
@@ -314,7 +321,8 @@ impl Keyring {
         hashes.filter(|(_, hash)| !state.values.contains_key(hash)).collect()
     }
 
-    /// Whether it has the newest value; none if the secret is not set.
+    /// Returns whether this node has the secret's newest value, or `None` if the secret is not set or is
+    /// withheld.
     pub(super) fn is_current(&self, name: &str) -> Option<bool> {
         let state = self.0.state.borrow();
         let wanted = state.wanted.get(name).filter(|wanted| !wanted.is_withheld)?;
@@ -331,14 +339,15 @@ impl Keyring {
 
     pub(super) async fn wait_for(&self, name: &str, within: Duration) -> Result<Arc<str>, String> {
         let _ =
-            timeout(within, self.0.state.subscribe().wait_for(|state| state.served(name).is_some())).await;
+            timeout(within, self.0.state.subscribe().wait_for(|state| state.served_value(name).is_some()))
+                .await;
         self.get(name).ok_or_else(|| match self.is_current(name) {
-            None if self.wanted(name).is_some() => {
+            None if self.desired_version(name).is_some() => {
                 format!("the key that set the secret {name} was revoked: `orbweave secret set {name}`")
             }
             None => format!("the secret {name} is not set: `orbweave secret set {name}`"),
             Some(_) => {
-                format!("no node in reach has the secret {name}: start a node that had it, or set it again")
+                format!("no reachable node has the secret {name}: start a node that had it, or set it again")
             }
         })
     }
@@ -350,12 +359,12 @@ impl Keyring {
 
 impl Secrets for Keyring {
     fn get(&self, name: &str) -> Option<Arc<str>> {
-        self.0.state.borrow().served(name).map(|value| value.text().into())
+        self.0.state.borrow().served_value(name).map(|value| value.text().into())
     }
 
     fn wait(&self, name: &str) -> Later<Arc<str>> {
         let (keyring, name) = (self.clone(), name.to_owned());
-        Box::pin(async move { keyring.wait_for(&name, LOGIN_WAIT).await })
+        Box::pin(async move { keyring.wait_for(&name, LOGIN_TIMEOUT).await })
     }
 }
 
@@ -368,45 +377,45 @@ mod tests {
         Value::new("token".into(), Wall(version), Hash::of(&salted), salted.into()).unwrap()
     }
 
-    fn wanted(version: u64, text: &str, keep: Keep) -> BTreeMap<String, Wanted> {
+    fn wanted(version: u64, text: &str, keep: Keep) -> BTreeMap<String, DesiredSecret> {
         let hash = Some(value(version, text).hash);
-        [("token".to_owned(), Wanted { signed: Wall(version), hash, keep, is_withheld: false })].into()
+        [("token".to_owned(), DesiredSecret { signed: Wall(version), hash, keep, is_withheld: false })].into()
     }
 
     #[tokio::test]
-    async fn a_value_serves_until_the_next_is_here_and_goes_when_it_is_not_needed() {
-        let folder = tempfile::tempdir().unwrap();
-        let dir = StateDir::locate(Some(folder.path().to_owned())).unwrap();
+    async fn value_is_served_until_its_successor_arrives_and_removed_when_unneeded() {
+        let temp = tempfile::tempdir().unwrap();
+        let dir = StateDir::locate(Some(temp.path().to_owned())).unwrap();
         let open = || Keyring::open(dir.clone(), SecretKey::from_bytes([1; 32]));
         let files = || std::fs::read_dir(dir.sealed()).unwrap().count();
         let keyring = open();
         keyring.add(value(1, "the first"));
-        keyring.follow(wanted(1, "the first", Keep::Yes)).await;
+        keyring.apply_desired_state(wanted(1, "the first", Keep::Yes)).await;
 
         let keyring = open();
-        keyring.follow(BTreeMap::new()).await;
+        keyring.apply_desired_state(BTreeMap::new()).await;
         assert_eq!((keyring.get("token"), files()), (None, 1), "its records were lost");
         let second = "line one\nline two";
-        keyring.follow(wanted(2, second, Keep::Yes)).await;
+        keyring.apply_desired_state(wanted(2, second, Keep::Yes)).await;
         assert_eq!((keyring.get("token").as_deref(), keyring.missing().len()), (Some("the first"), 1));
         keyring.add(value(2, second));
-        keyring.follow(wanted(2, second, Keep::Yes)).await;
+        keyring.apply_desired_state(wanted(2, second, Keep::Yes)).await;
         assert_eq!((keyring.get("token").as_deref(), files()), (Some(second), 1));
         let hidden = keyring.hide(["token".to_owned()].iter(), "a line two, the first\n".into());
         assert_eq!(hidden, "a [secret], [secret]\n");
 
         let mut withheld = wanted(2, second, Keep::Yes);
         withheld.values_mut().for_each(|wanted| wanted.is_withheld = true);
-        keyring.follow(withheld).await;
+        keyring.apply_desired_state(withheld).await;
         assert_eq!((keyring.get("token"), files()), (None, 1));
 
-        keyring.follow(wanted(2, second, Keep::IfSaved)).await;
+        keyring.apply_desired_state(wanted(2, second, Keep::IfSaved)).await;
         assert_eq!(files(), 1, "a spare copy");
         let pin = keyring.pin("token");
         keyring.release(&keyring.value("token", value(2, second).hash).unwrap()).await;
         assert!(keyring.get("token").is_some());
         drop(pin);
-        keyring.follow(wanted(2, second, Keep::IfSaved)).await;
+        keyring.apply_desired_state(wanted(2, second, Keep::IfSaved)).await;
         assert_eq!((keyring.get("token"), files()), (None, 0));
         assert!(
             Value::new("token".into(), Wall(1), value(1, "the first").hash, vec![0; 40].into()).is_none(),

@@ -1,21 +1,21 @@
-//! The secrets of the mesh on this node: [kept](keyring), [fetched and served](exchange) as
+//! Manages the mesh's secrets on this node. Values are [stored](keyring), [fetched and served](exchange) as
 //! [`orbweave_core::secrets`] decides.
 
 mod copies;
 mod exchange;
 mod keyring;
 
-pub use copies::{at_risk, copies, current_copies, last_copies};
+pub use copies::{at_risk, cached_copies, copies, current_copies};
 pub use exchange::serve;
 pub use keyring::Keyring;
 
 use crate::inbox::{ActorHandle, SubmitError};
 use futures::{StreamExt, stream};
-use keyring::{Value, Wanted};
+use keyring::{DesiredSecret, Value};
 use orbweave_api::ApiError;
 use orbweave_api::secret::{SecretView, SetSecret};
 use orbweave_core::Node;
-use orbweave_core::secrets::{Secret, Stored};
+use orbweave_core::secrets::{Secret, StoredSecret};
 use orbweave_model::uses::Uses;
 use orbweave_model::{Backoff, WorkloadName};
 use orbweave_net::Net;
@@ -27,13 +27,14 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-/// Between two attempts to fetch a value, doubling.
-const RETRY: Backoff = Backoff { first: Duration::from_millis(50), longest: Duration::from_secs(5) };
-/// Between two looks at the records, however often routes change.
-const REVIEW_PAUSE: Duration = Duration::from_millis(50);
-/// A replica or a task waits so long for its secrets before it fails.
-const START_WAIT: Duration = Duration::from_secs(20);
-/// Values that are fetched at once.
+/// Initial and maximum delay between attempts to fetch a value, with exponential backoff.
+const RETRY_DELAY_RANGE: Backoff =
+    Backoff { initial: Duration::from_millis(50), max: Duration::from_secs(5) };
+/// Minimum interval between scans of the secret records, regardless of how often routes change.
+const SYNC_INTERVAL_MIN: Duration = Duration::from_millis(50);
+/// Maximum time that a replica or task waits for its secrets before it fails.
+const START_TIMEOUT: Duration = Duration::from_secs(20);
+/// Maximum number of values that are fetched concurrently.
 const FETCHES_MAX: usize = 8;
 
 /// The node's keyring, with the actor and the network that fill it.
@@ -44,7 +45,7 @@ pub struct SecretsHandle {
     pub keyring: Keyring,
 }
 
-/// Keeps the keyring as the records want it, until the node stops.
+/// Keeps the keyring consistent with the secret records until the node stops.
 pub async fn watch(handle: SecretsHandle, route_changes: watch::Receiver<u64>) {
     tokio::select! {
         () = follow_records(&handle, route_changes) => {}
@@ -54,15 +55,15 @@ pub async fn watch(handle: SecretsHandle, route_changes: watch::Receiver<u64>) {
 
 async fn follow_records(handle: &SecretsHandle, mut changes: watch::Receiver<u64>) {
     let (mut fetching, mut task) = (BTreeMap::new(), JoinSet::new());
-    while review(handle).await.is_some() {
+    while sync_keyring(handle).await.is_some() {
         let missing = handle.keyring.missing();
-        // What has arrived is no reason to begin anew with the rest.
+        // Restart the fetch task only if another value is missing, not because a value has arrived.
         if missing.iter().any(|(name, hash)| fetching.get(name) != Some(hash)) {
             task.shutdown().await;
             task.spawn(fetch_missing(handle.clone()));
         }
         fetching = missing;
-        sleep(REVIEW_PAUSE).await;
+        sleep(SYNC_INTERVAL_MIN).await;
         tokio::select! {
             _ = changes.changed() => {}
             () = handle.actor.stopped() => return,
@@ -70,16 +71,19 @@ async fn follow_records(handle: &SecretsHandle, mut changes: watch::Receiver<u64
     }
 }
 
-/// Tells the keyring what the records say now. None once the node stops.
-async fn review(handle: &SecretsHandle) -> Option<()> {
-    let _turn = handle.keyring.turn().await;
+/// Updates the keyring from the current records. Returns `None` if the node has stopped.
+async fn sync_keyring(handle: &SecretsHandle) -> Option<()> {
+    let _guard = handle.keyring.lock_updates().await;
     let wanted = |node: &Node| {
-        let wanted = |Stored { name, secret, signed, keep, revoked }| {
-            (name.to_owned(), Wanted { signed, hash: secret.hash, keep, is_withheld: revoked.is_some() })
+        let wanted = |StoredSecret { name, secret, signed_at: signed, keep, revoked }| {
+            (
+                name.to_owned(),
+                DesiredSecret { signed, hash: secret.hash, keep, is_withheld: revoked.is_some() },
+            )
         };
         node.secrets().stored().map(wanted).collect()
     };
-    handle.keyring.follow(handle.actor.ask(wanted).await?).await;
+    handle.keyring.apply_desired_state(handle.actor.ask(wanted).await?).await;
     Some(())
 }
 
@@ -91,30 +95,31 @@ async fn fetch_missing(handle: SecretsHandle) {
         }
         let fetch = |name| fetch(&handle, name, attempt, None);
         stream::iter(missing.into_keys()).for_each_concurrent(FETCHES_MAX, fetch).await;
-        sleep(pause(attempt)).await;
+        sleep(retry_delay(attempt)).await;
     }
 }
 
 async fn fetch(handle: &SecretsHandle, name: String, attempt: u32, job: Option<WorkloadName>) {
     if let Some(value) = exchange::fetch(handle, name, attempt, job).await {
         handle.keyring.add(value);
-        review(handle).await;
+        sync_keyring(handle).await;
     }
 }
 
-fn pause(attempt: u32) -> Duration {
-    RETRY.after(attempt / 2)
+fn retry_delay(attempt: u32) -> Duration {
+    RETRY_DELAY_RANGE.delay(attempt / 2)
 }
 
-/// Waits for the secrets that a replica reads. They stay for as long as what is returned, also once its workload is deleted.
+/// Waits for the secrets that a replica reads. The secrets are retained until the returned guard is dropped,
+/// even if the workload is deleted.
 pub async fn for_replica(handle: &SecretsHandle, uses: &Uses) -> Result<impl Sized + use<>, String> {
     for name in uses.secrets.keys() {
-        handle.keyring.wait_for(name, START_WAIT).await?;
+        handle.keyring.wait_for(name, START_TIMEOUT).await?;
     }
     Ok(uses.secret_names().map(|name| handle.keyring.pin(name)).collect::<Vec<_>>())
 }
 
-/// Fetches the secrets of a job. They stay in memory for as long as what is returned.
+/// Fetches the secrets of a job. The secrets stay in memory until the returned guard is dropped.
 pub async fn for_job(
     handle: &SecretsHandle,
     job: &WorkloadName,
@@ -123,23 +128,24 @@ pub async fn for_job(
     let keyring = &handle.keyring;
     let pins: Vec<_> = uses.secret_names().map(|name| keyring.pin(name)).collect();
     for name in uses.secret_names() {
-        review(handle).await;
-        // A login may be a file of this node.
+        sync_keyring(handle).await;
+        // A provider's login is optional, because it may come from a file on this node.
         let is_required = uses.secrets.contains_key(name);
         let fetching = async {
             for attempt in (0..u32::MAX).take_while(|_| !keyring.is_current(name).unwrap_or(!is_required)) {
-                sleep(attempt.checked_sub(1).map_or(Duration::ZERO, pause)).await;
+                sleep(attempt.checked_sub(1).map_or(Duration::ZERO, retry_delay)).await;
                 fetch(handle, name.clone(), attempt, Some(job.clone())).await;
             }
         };
-        if timeout(START_WAIT, fetching).await.is_err() && is_required {
+        if timeout(START_TIMEOUT, fetching).await.is_err() && is_required {
             keyring.wait_for(name, Duration::ZERO).await?;
         }
     }
     Ok(pins)
 }
 
-/// Takes a value with its record. The value is on the disk before any node hears of it.
+/// Sets a secret from its value and its signed record. Persists the value before any other node receives the
+/// record.
 pub async fn set(handle: &SecretsHandle, SetSecret { record, salted }: SetSecret) -> Result<(), ApiError> {
     let opened =
         Record::open(&record, handle.actor.mesh(), &Strict).map_err(|e| ApiError::refused(e.to_string()))?;
@@ -150,12 +156,12 @@ pub async fn set(handle: &SecretsHandle, SetSecret { record, salted }: SetSecret
         .and_then(|secret| {
             Value::new(opened.id().key.clone(), opened.hlc().wall, secret.hash?, salted.into())
         })
-        .ok_or_else(|| ApiError::refused("the record does not name this value and this node"))?;
+        .ok_or_else(|| ApiError::refused("the record does not match this value and this node"))?;
     let (keyring, name) = (&handle.keyring, value.name.clone());
-    let turn = keyring.turn().await;
+    let guard = keyring.lock_updates().await;
     let known = handle.actor.ask(move |node| node.secrets().get(&name)).await.flatten();
     if known.is_some_and(|(known, _)| known.version >= version) {
-        return Err(ApiError::refused("the secret was changed meanwhile").fix("set it again"));
+        return Err(ApiError::refused("the secret was modified concurrently").fix("set it again"));
     }
     keyring
         .save(&value)
@@ -169,12 +175,12 @@ pub async fn set(handle: &SecretsHandle, SetSecret { record, salted }: SetSecret
         }
         return Err(error.into());
     }
-    drop(turn);
-    review(handle).await;
+    drop(guard);
+    sync_keyring(handle).await;
     Ok(())
 }
 
-/// All secrets, without their values.
+/// Returns all secrets, without their values.
 pub async fn list(handle: &SecretsHandle) -> Vec<SecretView> {
     let keyring = handle.keyring.clone();
     let list = move |node: &Node| {

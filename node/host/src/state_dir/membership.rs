@@ -11,36 +11,36 @@ use orbweave_model::{MeshId, NodeId, Wall};
 use orbweave_state::record::{Record, RecordKind};
 use orbweave_trust::{Authority, Certificate, Roles, SecretKey, Strict};
 
-/// Takes a lost certificate back, from the store or by the mesh's own admission key, and tells
-/// what the directory lacks then. The caller holds its lock.
+/// Recovers a lost certificate from the database, or reissues it with the local admission key. Returns the
+/// problem that remains, if any. The caller must hold the directory's lock.
 pub fn mend(dir: &StateDir) -> Result<Option<Lack>, Failure> {
     let (why, authority) = match (lack(dir)?, authority(dir)?) {
         (Some(Lack::Certificate(why)), Ok(authority)) => (why, authority),
         (lack, _) => return Ok(lack),
     };
     let key = dir.read_key(KeyFile::Node)?;
-    let good = |bytes: &Vec<u8>| judge(bytes, &authority, key.node_id()).is_ok();
-    let kept = said_of_itself(dir, authority.mesh(), &key)
-        .filter(good)
-        .map(|bytes| (bytes, "was taken back from the store"));
-    let found = kept.or_else(|| {
-        let made = issue(dir, &authority, key.node_id()).filter(good)?;
-        Some((made, "was made anew with admission.key"))
+    let is_valid = |bytes: &Vec<u8>| validate_certificate(bytes, &authority, key.node_id()).is_ok();
+    let stored = stored_certificate(dir, authority.mesh(), &key)
+        .filter(is_valid)
+        .map(|bytes| (bytes, "was restored from the store"));
+    let found = stored.or_else(|| {
+        let issued = reissue_certificate(dir, &authority, key.node_id()).filter(is_valid)?;
+        Some((issued, "was reissued with admission.key"))
     });
-    let Some((bytes, what)) = found else { return Ok(Some(Lack::Certificate(why))) };
+    let Some((bytes, outcome)) = found else { return Ok(Some(Lack::Certificate(why))) };
     dir.write(&dir.certificate(), &bytes)?;
-    words::note(&format!("{} {why}: the certificate {what}", dir.certificate().display()));
+    words::note(&format!("{} {why}: the certificate {outcome}", dir.certificate().display()));
     Ok(None)
 }
 
-/// A certificate of this node that is still about where the genesis is lost. Nobody has
-/// verified it.
+/// Returns any certificate of this node that remains after the genesis document was lost. The certificate is
+/// not verified.
 pub fn left_over(dir: &StateDir, mesh: MeshId, key: &SecretKey) -> Option<Vec<u8>> {
-    said_of_itself(dir, mesh, key).or_else(|| content(dir, &dir.certificate()).ok()?.ok())
+    stored_certificate(dir, mesh, key).or_else(|| read_intact_file(dir, &dir.certificate()).ok()?.ok())
 }
 
-/// The certificate in the node's own record, as the store has it.
-fn said_of_itself(dir: &StateDir, mesh: MeshId, key: &SecretKey) -> Option<Vec<u8>> {
+/// Returns the certificate from this node's own record in the database.
+fn stored_certificate(dir: &StateDir, mesh: MeshId, key: &SecretKey) -> Option<Vec<u8>> {
     if !dir.database().exists() {
         return None;
     }
@@ -54,8 +54,9 @@ fn said_of_itself(dir: &StateDir, mesh: MeshId, key: &SecretKey) -> Option<Vec<u
     Some(NodeInfo::decode(record.body()).ok()?.certificate.to_vec())
 }
 
-/// Whoever may let nodes in lets itself in again. Its name is lost.
-fn issue(dir: &StateDir, authority: &Authority, node: NodeId) -> Option<Vec<u8>> {
+/// Issues a new certificate for this node if the directory has an authorized admission key. The node's
+/// previous name is not recovered.
+fn reissue_certificate(dir: &StateDir, authority: &Authority, node: NodeId) -> Option<Vec<u8>> {
     let admission = dir.read_key(KeyFile::Admission).ok()?;
     let (issuer, now) = (admission.public(), Wall(words::now_ms()));
     if !authority.may(&issuer, Roles::ADMIT, now) {

@@ -4,8 +4,8 @@
 //! into a new file and replays the writes made since. The writer replays the last few, and renames the copy over
 //! the database. Until then the copy is disposable, so a crash or a full disk loses nothing.
 
-use super::waiting::Waiting;
-use super::{ENTRIES, OWN, RECORDS, RELEASES, Storage, StorageError, builder, folder_of, log};
+use super::pending::PendingWrites;
+use super::{ENTRIES, OWN, RECORDS, RELEASES, Storage, StorageError, builder, log, parent_dir};
 use crate::disk;
 use redb::{
     Key, ReadTransaction, ReadableDatabase, ReadableTable, ReadableTableMetadata, TableDefinition,
@@ -21,8 +21,8 @@ use std::time::{Duration, Instant};
 
 /// A file is compacted when its free space exceeds this plus a tenth of its live pages.
 const SLACK_BYTES: u64 = 16 << 20;
-/// More writes than this between two checks make the database busy. It will reuse free space, so it is compacted
-/// only when more than half of it is free.
+/// Bytes written between two checks above which the database counts as busy. A busy database will reuse free
+/// space, so it is compacted only when more than half of it is free.
 const BUSY_BYTES: u64 = 4 << 20;
 /// The shortest time between two checks, and the pause after each as a multiple of its duration.
 const PAUSE_MIN: Duration = Duration::from_secs(2);
@@ -31,14 +31,14 @@ const PAUSE_FACTOR: u32 = 20;
 const RETRY_AFTER: Duration = Duration::from_secs(60);
 /// The size of one transaction of the copy. Small ones keep the node's own flushes fast.
 const CHUNK_BYTES: u64 = 4 << 20;
-/// Writes that may wait for replay. Beyond this the copy is abandoned.
+/// Maximum size of the writes that await replay. Above this, the copy is abandoned.
 const BACKLOG_BYTES_MAX: u64 = 64 << 20;
-/// The writer replays at most about this much itself.
+/// Approximate maximum size of the writes that the writer replays itself.
 const HANDOVER_BYTES: u64 = 1 << 20;
-/// Without space for a copy, a database with no more live pages than this is compacted in place.
+/// Maximum live size of a database that is compacted in place when there is no space for a copy.
 const IN_PLACE_BYTES_MAX: u64 = 64 << 20;
 
-/// Where the copy of a database is made.
+/// Returns the path at which the compacted copy of a database is created.
 pub fn copy_path(database: &Path) -> PathBuf {
     database.with_extension("compacting")
 }
@@ -46,7 +46,7 @@ pub fn copy_path(database: &Path) -> PathBuf {
 /// The result of a background check.
 pub enum Outcome {
     /// There is too little free space to reclaim.
-    Compact,
+    AlreadyCompact,
     /// Check again later.
     Postponed,
     /// The disk has no space for a copy, and the database is small.
@@ -56,13 +56,13 @@ pub enum Outcome {
 }
 
 /// The writes committed since the snapshot. None once the copy is abandoned.
-type Backlog = Arc<Mutex<Option<Waiting>>>;
+type Backlog = Arc<Mutex<Option<PendingWrites>>>;
 
-fn lock(backlog: &Backlog) -> MutexGuard<'_, Option<Waiting>> {
+fn lock(backlog: &Backlog) -> MutexGuard<'_, Option<PendingWrites>> {
     backlog.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-struct Running {
+struct RunningCompaction {
     thread: JoinHandle<Result<Outcome, StorageError>>,
     backlog: Backlog,
     started: Instant,
@@ -71,28 +71,28 @@ struct Running {
 /// Schedules and runs the compaction of one file.
 pub struct Compactor {
     path: PathBuf,
-    running: Option<Running>,
+    running: Option<RunningCompaction>,
     next_check: Instant,
     /// Bytes written since the last check. None if the file is known to be compact.
     written: Option<u64>,
 }
 
 impl Compactor {
-    /// Removes a copy that a crash left behind.
+    /// Creates a compactor, and removes any copy that a crash left behind.
     pub fn new(path: PathBuf) -> Self {
         let _ = std::fs::remove_file(copy_path(&path));
         Self { path, running: None, next_check: Instant::now(), written: Some(0) }
     }
 
-    /// Whether a check or a copy is in progress.
+    /// Returns whether a check or a copy is in progress.
     pub fn is_running(&self) -> bool {
         self.running.is_some()
     }
 
     /// Takes the writes that were just committed, and starts or finishes a compaction. The caller commits nothing
     /// more before it has acted on the outcome.
-    pub fn advance(&mut self, storage: &Storage, file: &File, committed: Waiting) -> Option<Outcome> {
-        if committed.last().is_some() {
+    pub fn advance(&mut self, storage: &Storage, file: &File, committed: PendingWrites) -> Option<Outcome> {
+        if committed.last_batch().is_some() {
             self.written = Some(self.written.unwrap_or(0).saturating_add(committed.bytes()));
         }
         let outcome = match &self.running {
@@ -118,8 +118,8 @@ impl Compactor {
         if file_bytes <= SLACK_BYTES {
             return Ok(());
         }
-        let backlog = Arc::new(Mutex::new(Some(Waiting::default())));
-        let job = Job {
+        let backlog = Arc::new(Mutex::new(Some(PendingWrites::default())));
+        let job = CompactionJob {
             snapshot: storage.database.begin_read()?,
             path: copy_path(&self.path),
             mode: metadata.mode(),
@@ -128,7 +128,7 @@ impl Compactor {
             backlog: Arc::clone(&backlog),
         };
         let thread = std::thread::Builder::new().name("orbweave-compact".into()).spawn(|| job.run())?;
-        self.running = Some(Running { thread, backlog, started });
+        self.running = Some(RunningCompaction { thread, backlog, started });
         Ok(())
     }
 
@@ -140,10 +140,10 @@ impl Compactor {
         let outcome = running.thread.join().map_err(|_| io::Error::other("its thread panicked"))??;
         match &outcome {
             Outcome::Copied(copy) => {
-                copy.commit(lock(&running.backlog).as_ref().ok_or_else(abandoned)?.writes())?
+                copy.commit(lock(&running.backlog).as_ref().ok_or_else(abandoned_error)?.writes())?
             }
             Outcome::Postponed => self.written = self.written.or(Some(0)),
-            Outcome::Compact | Outcome::CompactInPlace => {}
+            Outcome::AlreadyCompact | Outcome::CompactInPlace => {}
         }
         Ok(Some(outcome))
     }
@@ -173,12 +173,12 @@ impl Drop for Compactor {
     }
 }
 
-fn abandoned() -> io::Error {
+fn abandoned_error() -> io::Error {
     io::Error::other("new writes arrive faster than the copy proceeds")
 }
 
 /// The work of the background thread.
-struct Job {
+struct CompactionJob {
     snapshot: ReadTransaction,
     path: PathBuf,
     mode: u32,
@@ -187,17 +187,17 @@ struct Job {
     backlog: Backlog,
 }
 
-impl Job {
+impl CompactionJob {
     fn run(self) -> Result<Outcome, StorageError> {
         let live = live_bytes(&self.snapshot)?;
         let free = self.file_bytes.saturating_sub(live);
         if free <= SLACK_BYTES + live / 10 {
-            return Ok(Outcome::Compact);
+            return Ok(Outcome::AlreadyCompact);
         }
         if self.is_busy && free <= SLACK_BYTES + live {
             return Ok(Outcome::Postponed);
         }
-        if let Err(error) = disk::room_for(folder_of(&self.path), live + CHUNK_BYTES) {
+        if let Err(error) = disk::check_free_space(parent_dir(&self.path), live + CHUNK_BYTES) {
             let in_place = (live <= IN_PLACE_BYTES_MAX).then_some(Outcome::CompactInPlace);
             return Ok(in_place.ok_or_else(|| io::Error::other(error))?);
         }
@@ -208,7 +208,7 @@ impl Job {
         // The database cannot reuse pages while a snapshot is open.
         drop(self.snapshot);
         loop {
-            let writes = std::mem::take(lock(&self.backlog).as_mut().ok_or_else(abandoned)?);
+            let writes = std::mem::take(lock(&self.backlog).as_mut().ok_or_else(abandoned_error)?);
             copy.commit(writes.writes())?;
             if writes.bytes() <= HANDOVER_BYTES {
                 return Ok(Outcome::Copied(copy));
@@ -238,7 +238,7 @@ impl Job {
 
 /// The open transaction of a copy.
 struct Chunk<'a> {
-    job: &'a Job,
+    job: &'a CompactionJob,
     copy: &'a Storage,
     transaction: Option<WriteTransaction>,
     bytes: u64,
@@ -254,9 +254,9 @@ impl Chunk<'_> {
         let transaction = match &self.transaction {
             Some(transaction) => transaction,
             None => {
-                lock(&self.job.backlog).as_ref().ok_or_else(abandoned)?;
-                // The node's own writes come first on a disk that fills up.
-                disk::room_for(folder_of(&self.job.path), CHUNK_BYTES).map_err(io::Error::other)?;
+                lock(&self.job.backlog).as_ref().ok_or_else(abandoned_error)?;
+                // If the disk fills up, the node's own writes take priority.
+                disk::check_free_space(parent_dir(&self.job.path), CHUNK_BYTES).map_err(io::Error::other)?;
                 self.transaction.insert(self.copy.database.begin_write()?)
             }
         };
@@ -277,7 +277,7 @@ fn live_bytes(snapshot: &ReadTransaction) -> Result<u64, StorageError> {
     let (entries, log) = (snapshot.open_table(ENTRIES)?, snapshot.open_table(log::LOG)?);
     // The log is short, but it may replace or delete most of the entries.
     let mut superseded = 0;
-    for key in log::latest(&log)?.keys() {
+    for key in log::latest_changes(&log)?.keys() {
         superseded += entries.get(&key[..])?.map_or(0, |value| key.len() + value.value().len()) as u64;
     }
     let stats = entries.stats()?;

@@ -1,41 +1,44 @@
-//! A log in front of the entries of shared stores. Their keys are scattered, so that each write would copy a page of the
-//! tree and its parents. A transaction appends one row instead, and many rows go into the tree together.
+//! A write log in front of the entries of shared stores. Their keys are scattered, so each write would copy a
+//! B-tree page and its parents. Instead, a transaction appends one log row, and many rows are later merged
+//! into the tree together.
 
 use super::{ENTRIES, StorageError};
 use redb::{ReadTransaction, ReadableTable, Table, TableDefinition, WriteTransaction};
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
-/// A key, and its value unless it is dropped.
+/// A key and its new value, or `None` for a deletion.
 pub type Change<'a> = (&'a [u8], Option<&'a [u8]>);
 
-/// The changes of each transaction, by the bytes that the log has with them.
+/// Table of each transaction's changes, keyed by the total size of the log including those changes.
 pub const LOG: TableDefinition<u64, Vec<Change<'static>>> = TableDefinition::new("entries-log");
-/// A longer log is emptied into the tree. Tests of power cuts get there often.
+/// Log size above which the log is merged into the tree. It is small in tests, so that power failure tests
+/// reach it often.
 const BYTES_MAX: u64 = if cfg!(test) { 4 << 10 } else { 4 << 20 };
 
-/// Appends changes, whose keys are not empty.
+/// Appends changes to the log. Keys must not be empty.
 pub fn append(transaction: &WriteTransaction, changes: Vec<Change<'_>>) -> Result<(), StorageError> {
     if changes.is_empty() {
         return Ok(());
     }
     let mut log = transaction.open_table(LOG)?;
-    let more: usize = changes.iter().map(|(key, value)| key.len() + value.map_or(0, <[u8]>::len)).sum();
-    let bytes = log.last()?.map_or(0, |(bytes, _)| bytes.value()) + more as u64;
+    let added_bytes: usize =
+        changes.iter().map(|(key, value)| key.len() + value.map_or(0, <[u8]>::len)).sum();
+    let bytes = log.last()?.map_or(0, |(bytes, _)| bytes.value()) + added_bytes as u64;
     if bytes <= BYTES_MAX {
         log.insert(bytes, changes)?;
         return Ok(());
     }
-    fold(transaction, log, changes)
+    merge(transaction, log, changes)
 }
 
 /// Applies the log and then `changes` to the entries, and empties the log.
-pub fn fold(
+pub fn merge(
     transaction: &WriteTransaction,
     log: Table<u64, Vec<Change<'static>>>,
     changes: Vec<Change<'_>>,
 ) -> Result<(), StorageError> {
-    let (logged, mut entries) = (latest(&log)?, transaction.open_table(ENTRIES)?);
+    let (logged, mut entries) = (latest_changes(&log)?, transaction.open_table(ENTRIES)?);
     for (key, value) in logged.iter().map(|(key, value)| (&key[..], value.as_deref())).chain(changes) {
         match value {
             Some(value) => entries.insert(key, value)?,
@@ -54,7 +57,7 @@ pub type Entry = (Vec<u8>, Vec<u8>);
 pub fn entries(
     snapshot: &ReadTransaction,
 ) -> Result<impl Iterator<Item = Result<Entry, StorageError>> + use<>, StorageError> {
-    let mut logged = latest(&snapshot.open_table(LOG)?)?.into_iter().peekable();
+    let mut logged = latest_changes(&snapshot.open_table(LOG)?)?.into_iter().peekable();
     let mut stored = snapshot.open_table(ENTRIES)?.range_owned::<&[u8]>(..)?.peekable();
     Ok(std::iter::from_fn(move || {
         loop {
@@ -77,8 +80,8 @@ pub fn entries(
     }))
 }
 
-/// The last change of each key.
-pub fn latest(
+/// Returns the last change of each key in the log.
+pub fn latest_changes(
     log: &impl ReadableTable<u64, Vec<Change<'static>>>,
 ) -> Result<BTreeMap<Vec<u8>, Option<Vec<u8>>>, StorageError> {
     let mut latest = BTreeMap::new();

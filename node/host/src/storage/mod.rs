@@ -1,14 +1,14 @@
-//! The store on disk (redb): records by identity, and what the node must know of
-//! itself. A batch is one transaction, durable before it is reported.
+//! The node's on-disk store (redb), which holds records by identity and the node's own state. Each batch of
+//! writes is one transaction, and is durable before it is reported.
 
 mod compaction;
+mod location;
 mod log;
-mod place;
-mod waiting;
+mod pending;
 mod writer;
 
-pub use place::StoreFile;
-pub use writer::{Progress, Refusal, Writer};
+pub use location::StoreFile;
+pub use writer::{WriteProgress, WriteRefusal, Writer};
 
 use crate::disk;
 use orbweave_core::io::Write;
@@ -19,26 +19,26 @@ use std::path::{Path, PathBuf};
 
 const RECORDS: TableDefinition<&[u8], &[u8]> = TableDefinition::new("records");
 const OWN: TableDefinition<&str, &[u8]> = TableDefinition::new("own");
-/// What the node keeps beside its records.
+/// Table of the node's other persistent data, apart from its records.
 const ENTRIES: TableDefinition<&[u8], &[u8]> = TableDefinition::new("entries");
-/// Releases that were taken in, against rollback.
+/// Table of accepted releases, for rollback protection.
 const RELEASES: TableDefinition<&[u8], &[u8]> = TableDefinition::new("releases");
 const OWN_KEY: &str = "node";
-/// What redb may keep in memory.
+/// Maximum size of redb's in-memory cache.
 const CACHE_BYTES: usize = 8 << 20;
 
-/// Why the store cannot be used. What was written before stays.
+/// An error that prevents use of the store. Previously written data is unaffected.
 #[derive(Debug, thiserror::Error)]
 pub enum StorageError {
     /// The file cannot be opened as a store.
     #[error("the store {} cannot be opened: {why}", path.display())]
     Open {
-        /// The file.
+        /// The path of the file.
         path: PathBuf,
-        /// What the library says.
+        /// The underlying error message.
         why: String,
     },
-    /// It could not be read or written.
+    /// The store could not be read or written.
     #[error("the store failed: {0}")]
     Redb(Box<redb::Error>),
 }
@@ -49,8 +49,8 @@ impl<E: Into<redb::Error>> From<E> for StorageError {
     }
 }
 
-fn folder_of(path: &Path) -> &Path {
-    path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."))
+fn parent_dir(path: &Path) -> &Path {
+    path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
 fn is_logged(key: &[u8]) -> bool {
@@ -69,7 +69,7 @@ pub struct Storage {
 }
 
 impl Storage {
-    /// Opens or creates the store, repairs what a crash left, and reads everything.
+    /// Opens or creates the store, recovers from any previous crash, and reads all its contents.
     pub fn open(path: &Path) -> Result<(Self, Restored), StorageError> {
         Self::open_without_entries(path)?.0.read_all()
     }
@@ -78,7 +78,7 @@ impl Storage {
     #[doc(hidden)]
     pub fn open_without_entries(path: &Path) -> Result<(Self, Restored), StorageError> {
         let failed = |why: String| StorageError::Open { path: path.to_owned(), why };
-        disk::room_to_start(folder_of(path)).map_err(failed)?;
+        disk::room_to_start(parent_dir(path)).map_err(failed)?;
         if !path.exists() {
             Self::create(path).map_err(|e| failed(e.to_string()))?;
         }
@@ -101,8 +101,8 @@ impl Storage {
         failure.map_or(Ok(node), Err)
     }
 
-    /// Makes an empty store beside its place and moves it there whole: a power cut
-    /// while it is made leaves none, not half of one.
+    /// Creates an empty store under a temporary name and renames it, so that a power failure cannot leave a
+    /// partial store.
     fn create(path: &Path) -> Result<(), StorageError> {
         let io = |e: std::io::Error| StorageError::from(redb::Error::Io(e));
         let new = path.with_extension("new");
@@ -112,10 +112,10 @@ impl Storage {
         }
         drop(Self::with_tables(builder().create(&new)?)?);
         std::fs::rename(&new, path).map_err(io)?;
-        std::fs::File::open(folder_of(path)).and_then(|folder| folder.sync_all()).map_err(io)
+        std::fs::File::open(parent_dir(path)).and_then(|dir| dir.sync_all()).map_err(io)
     }
 
-    /// The same on any backend: how tests cut the power.
+    /// Opens a store like [`Storage::open`], on any backend. Tests use this to simulate power failures.
     pub fn open_on(backend: impl StorageBackend) -> Result<(Self, Restored), StorageError> {
         Self::with_tables(builder().create_with_backend(backend)?)?.read_all()
     }
@@ -157,16 +157,17 @@ impl Storage {
     /// Compacts without a second file. Writes wait meanwhile.
     fn compact_in_place(&mut self) -> Result<(), StorageError> {
         let transaction = self.database.begin_write()?;
-        log::fold(&transaction, transaction.open_table(log::LOG)?, Vec::new())?;
+        log::merge(&transaction, transaction.open_table(log::LOG)?, Vec::new())?;
         transaction.commit()?;
         self.database.compact()?;
         Ok(())
     }
 
-    /// Makes all these writes durable, together or not at all.
+    /// Commits the writes atomically and durably.
     pub fn commit<'a>(&self, writes: impl IntoIterator<Item = &'a Write>) -> Result<(), StorageError> {
         let transaction = self.database.begin_write()?;
-        // Only these: the first release knows neither them nor the log, and reads all others.
+        // Log only the entries of shared stores. The first release supports neither those nor the log, but
+        // reads all other entries.
         let (mut logged, mut others) = (Vec::new(), Vec::new());
         for write in writes {
             match write {

@@ -1,4 +1,4 @@
-//! Power cuts: the store on a disk that forgets what was never synced.
+//! Power-loss tests: the store runs on a simulated disk that can lose unsynced writes.
 
 use super::{Storage, StorageError};
 use orbweave_core::Restored;
@@ -8,18 +8,18 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard};
 
-/// Stores that are made, and cuts that each goes through: 1,000 in all.
+/// Number of stores to test. With the power cuts per store below, this gives 1,000 cuts in total.
 const STORES: u64 = 200;
-const CUTS_A_STORE: u64 = 5;
-/// Batches between two cuts, at most.
+const CUTS_PER_STORE: u64 = 5;
+/// Maximum number of write batches between two power cuts.
 const BATCHES_MAX: u64 = 12;
-/// What a disk writes whole or not at all.
+/// Size of a sector, the unit that a disk writes atomically.
 const SECTOR_BYTES: usize = 512;
 
-/// Pseudo-random numbers from a seed (SplitMix64).
-struct Dice(u64);
+/// A seeded pseudo-random number generator (SplitMix64).
+struct SplitMix64(u64);
 
-impl Dice {
+impl SplitMix64 {
     fn next(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut z = self.0;
@@ -37,18 +37,18 @@ impl Dice {
     }
 }
 
-/// Something that was asked of the disk and not yet synced.
+/// A disk operation that has not been synced yet.
 #[derive(Debug, Clone)]
-enum Unsynced {
-    Write { at: usize, bytes: Vec<u8> },
-    Length(usize),
+enum UnsyncedOp {
+    Write { offset: usize, bytes: Vec<u8> },
+    SetLength(usize),
 }
 
-impl Unsynced {
+impl UnsyncedOp {
     fn apply(&self, image: &mut Vec<u8>) {
         match self {
-            Self::Length(len) => image.resize(*len, 0),
-            Self::Write { at, bytes } => {
+            Self::SetLength(len) => image.resize(*len, 0),
+            Self::Write { offset: at, bytes } => {
                 let end = at + bytes.len();
                 if image.len() < end {
                     image.resize(end, 0);
@@ -58,122 +58,123 @@ impl Unsynced {
         }
     }
 
-    /// The part of a write that reached the disk: some sectors from its beginning.
-    fn torn(&self, dice: &mut Dice) -> Self {
+    /// Returns a torn version of this write, truncated to a random number of leading sectors.
+    fn torn(&self, rng: &mut SplitMix64) -> Self {
         match self {
-            Self::Length(len) => Self::Length(*len),
-            Self::Write { at, bytes } => {
+            Self::SetLength(len) => Self::SetLength(*len),
+            Self::Write { offset: at, bytes } => {
                 let sectors = bytes.len().div_ceil(SECTOR_BYTES) as u64;
-                let kept = dice.below(sectors + 1) as usize * SECTOR_BYTES;
-                Self::Write { at: *at, bytes: bytes[..kept.min(bytes.len())].to_vec() }
+                let written_bytes = rng.below(sectors + 1) as usize * SECTOR_BYTES;
+                Self::Write { offset: *at, bytes: bytes[..written_bytes.min(bytes.len())].to_vec() }
             }
         }
     }
 }
 
-/// What the disk holds for certain, what it says it holds, and how long the power lasts.
+/// A simulated disk: its durable contents, the contents visible to reads, and the number of operations until
+/// the power fails.
 #[derive(Debug, Default)]
 struct Disk {
     synced: Vec<u8>,
-    seen: Vec<u8>,
-    unsynced: Vec<Unsynced>,
-    operations_left: u64,
+    visible: Vec<u8>,
+    unsynced: Vec<UnsyncedOp>,
+    operations_until_cut: u64,
 }
 
 impl Disk {
-    fn change(&mut self, what: Unsynced) -> io::Result<()> {
-        self.spend()?;
-        what.apply(&mut self.seen);
-        self.unsynced.push(what);
+    fn apply_unsynced(&mut self, operation: UnsyncedOp) -> io::Result<()> {
+        self.count_operation()?;
+        operation.apply(&mut self.visible);
+        self.unsynced.push(operation);
         Ok(())
     }
 
-    fn spend(&mut self) -> io::Result<()> {
-        self.operations_left = self.operations_left.checked_sub(1).ok_or_else(no_power)?;
+    fn count_operation(&mut self) -> io::Result<()> {
+        self.operations_until_cut = self.operations_until_cut.checked_sub(1).ok_or_else(power_off_error)?;
         Ok(())
     }
 
     fn sync(&mut self) -> io::Result<()> {
-        self.spend()?;
+        self.count_operation()?;
         for change in std::mem::take(&mut self.unsynced) {
             change.apply(&mut self.synced);
         }
         Ok(())
     }
 
-    /// The power goes: of what was not synced, chance decides what the disk kept.
-    fn cut(&mut self, dice: &mut Dice) {
+    /// Simulates a power cut, which keeps a random part of the unsynced changes.
+    fn cut_power(&mut self, rng: &mut SplitMix64) {
         let changes = std::mem::take(&mut self.unsynced);
         let mut image = std::mem::take(&mut self.synced);
-        match dice.below(4) {
-            // Nothing of it.
+        match rng.below(4) {
+            // Lose all changes.
             0 => {}
-            // In order up to a point, the last one torn.
+            // Keep a prefix of the changes, and tear the last one.
             1 => {
-                let whole = dice.below(changes.len() as u64 + 1) as usize;
-                changes.iter().take(whole).for_each(|change| change.apply(&mut image));
-                if let Some(last) = changes.get(whole) {
-                    last.torn(dice).apply(&mut image);
+                let intact_count = rng.below(changes.len() as u64 + 1) as usize;
+                changes.iter().take(intact_count).for_each(|change| change.apply(&mut image));
+                if let Some(last) = changes.get(intact_count) {
+                    last.torn(rng).apply(&mut image);
                 }
             }
-            // Any of it, whole.
+            // Keep a random subset of the changes, each intact.
             2 => {
                 for change in &changes {
-                    if dice.below(2) == 0 {
+                    if rng.below(2) == 0 {
                         change.apply(&mut image);
                     }
                 }
             }
-            // Any of it, any of that torn.
+            // Keep a random subset of the changes, some of them torn.
             _ => {
                 for change in &changes {
-                    match dice.below(3) {
+                    match rng.below(3) {
                         0 => change.apply(&mut image),
-                        1 => change.torn(dice).apply(&mut image),
+                        1 => change.torn(rng).apply(&mut image),
                         _ => {}
                     }
                 }
             }
         }
-        self.seen.clone_from(&image);
+        self.visible.clone_from(&image);
         self.synced = image;
-        self.operations_left = 0;
+        self.operations_until_cut = 0;
     }
 }
 
-fn no_power() -> io::Error {
+fn power_off_error() -> io::Error {
     io::Error::other("the power is off")
 }
 
-/// One disk; clones are the same one.
+/// A shared handle to a simulated disk that can lose power.
 #[derive(Debug, Clone, Default)]
-struct CutDisk(Arc<Mutex<Disk>>);
+struct PowerLossDisk(Arc<Mutex<Disk>>);
 
-impl CutDisk {
+impl PowerLossDisk {
     fn lock(&self) -> MutexGuard<'_, Disk> {
         self.0.lock().unwrap()
     }
 
-    fn power(&self, operations: u64) {
-        self.lock().operations_left = operations;
+    fn power_on_for(&self, operations: u64) {
+        self.lock().operations_until_cut = operations;
     }
 }
 
-impl StorageBackend for CutDisk {
+impl StorageBackend for PowerLossDisk {
     fn len(&self) -> io::Result<u64> {
-        Ok(self.lock().seen.len() as u64)
+        Ok(self.lock().visible.len() as u64)
     }
 
     fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
         let disk = self.lock();
         let at = offset as usize;
-        let bytes = disk.seen.get(at..at + out.len()).ok_or(io::ErrorKind::UnexpectedEof)?;
+        let bytes = disk.visible.get(at..at + out.len()).ok_or(io::ErrorKind::UnexpectedEof)?;
         out.copy_from_slice(bytes);
         Ok(())
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
-        self.lock().change(Unsynced::Length(len as usize))
+        self.lock().apply_unsynced(UnsyncedOp::SetLength(len as usize))
     }
 
     fn sync_data(&self) -> io::Result<()> {
@@ -181,21 +182,21 @@ impl StorageBackend for CutDisk {
     }
 
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        self.lock().change(Unsynced::Write { at: offset as usize, bytes: data.to_vec() })
+        self.lock().apply_unsynced(UnsyncedOp::Write { offset: offset as usize, bytes: data.to_vec() })
     }
 }
 
-/// What a store should hold.
+/// The expected contents of a store.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-struct Content {
+struct ExpectedContents {
     records: BTreeMap<Vec<u8>, Vec<u8>>,
-    own: Option<Vec<u8>>,
+    own_state: Option<Vec<u8>>,
     releases: BTreeMap<Vec<u8>, Vec<u8>>,
     entries: BTreeMap<Vec<u8>, Vec<u8>>,
 }
 
-impl Content {
-    fn after(&self, batch: &[Write]) -> Self {
+impl ExpectedContents {
+    fn with_batch(&self, batch: &[Write]) -> Self {
         let mut next = self.clone();
         for write in batch {
             match write {
@@ -205,7 +206,7 @@ impl Content {
                 Write::DropRecord { key } => {
                     next.records.remove(key);
                 }
-                Write::PutSelf { value } => next.own = Some(value.clone()),
+                Write::PutSelf { value } => next.own_state = Some(value.clone()),
                 Write::PutRelease { key, value } => {
                     next.releases.insert(key.clone(), value.clone());
                 }
@@ -220,108 +221,116 @@ impl Content {
         next
     }
 
-    fn is(&self, restored: &Restored) -> bool {
-        self.own == restored.own
+    fn matches(&self, restored: &Restored) -> bool {
+        self.own_state == restored.own
             && self.records.values().eq(&restored.records)
             && self.releases.values().eq(&restored.releases)
             && self.entries.values().eq(&restored.entries)
     }
 }
 
-fn batch(dice: &mut Dice) -> Vec<Write> {
-    let writes = 1 + dice.below(8);
+fn random_batch(rng: &mut SplitMix64) -> Vec<Write> {
+    let writes = 1 + rng.below(8);
     (0..writes)
         .map(|_| {
-            // Few keys, so that many writes replace or remove.
-            let key = vec![b'k', dice.below(40) as u8];
-            let logged = [orbweave_core::STORE_ENTRIES.as_bytes(), &[key[1] % 8]].concat();
-            match dice.below(14) {
-                10 => Write::DropEntry { key: logged },
-                11.. => Write::PutEntry { key: logged, value: dice.bytes(600) },
-                0 => Write::PutSelf { value: dice.bytes(40) },
+            // Use few keys, so that many writes overwrite or remove an existing value.
+            let key = vec![b'k', rng.below(40) as u8];
+            let log_key = [orbweave_core::STORE_ENTRIES.as_bytes(), &[key[1] % 8]].concat();
+            match rng.below(14) {
+                10 => Write::DropEntry { key: log_key },
+                11.. => Write::PutEntry { key: log_key, value: rng.bytes(600) },
+                0 => Write::PutSelf { value: rng.bytes(40) },
                 1 | 2 => Write::DropRecord { key },
-                3 => Write::PutRelease { key, value: dice.bytes(60) },
-                4 => Write::PutEntry { key, value: dice.bytes(60) },
+                3 => Write::PutRelease { key, value: rng.bytes(60) },
+                4 => Write::PutEntry { key, value: rng.bytes(60) },
                 5 if key[1] % 2 == 0 => Write::DropEntry { key },
                 _ => {
-                    let most = if dice.below(8) == 0 { 20_000 } else { 600 };
-                    let len = 1 + dice.below(most);
-                    Write::PutRecord { key, value: dice.bytes(len) }
+                    let max_len = if rng.below(8) == 0 { 20_000 } else { 600 };
+                    let len = 1 + rng.below(max_len);
+                    Write::PutRecord { key, value: rng.bytes(len) }
                 }
             }
         })
         .collect()
 }
 
-/// Commits until the power goes or enough is done. Gives what was acknowledged last and
-/// what was under way, if anything was.
-fn commit_until_cut(storage: &Storage, dice: &mut Dice, mut held: Content) -> (Content, Option<Content>) {
+/// Commits up to `BATCHES_MAX` batches, or until the power fails. Returns the acknowledged contents and, if a
+/// commit was interrupted, the contents that it would have produced.
+fn commit_until_cut(
+    storage: &Storage,
+    rng: &mut SplitMix64,
+    mut acknowledged: ExpectedContents,
+) -> (ExpectedContents, Option<ExpectedContents>) {
     for _ in 0..BATCHES_MAX {
-        let batch = batch(dice);
-        let next = held.after(&batch);
+        let batch = random_batch(rng);
+        let next = acknowledged.with_batch(&batch);
         match storage.commit(&batch) {
-            Ok(()) => held = next,
-            Err(_) => return (held, Some(next)),
+            Ok(()) => acknowledged = next,
+            Err(_) => return (acknowledged, Some(next)),
         }
     }
-    (held, None)
+    (acknowledged, None)
 }
 
 #[test]
-fn after_a_thousand_cuts_the_store_opens_and_holds_all_that_was_acknowledged() {
-    let mut in_the_middle = 0;
+fn acknowledged_writes_survive_a_thousand_power_cuts() {
+    let mut interrupted_commits = 0;
     for seed in 0..STORES {
-        let mut dice = Dice(seed);
-        let disk = CutDisk::default();
-        // A store that was never made whole has acknowledged nothing.
-        disk.power(u64::MAX);
+        let mut rng = SplitMix64(seed);
+        let disk = PowerLossDisk::default();
+        // Create the store without a power cut: a partly created store has acknowledged nothing.
+        disk.power_on_for(u64::MAX);
         drop(Storage::open_on(disk.clone()).unwrap());
-        let mut held = Content::default();
+        let mut acknowledged = ExpectedContents::default();
         let mut cuts = 0;
-        while cuts < CUTS_A_STORE {
-            disk.power(dice.below(250));
-            let mut under_way = None;
-            // The power may go while the store still repairs what the last cut left.
+        while cuts < CUTS_PER_STORE {
+            disk.power_on_for(rng.below(250));
+            let mut in_flight = None;
+            // The power may fail while the store is still recovering from the previous cut.
             if let Ok((storage, restored)) = Storage::open_on(disk.clone()) {
-                assert!(held.is(&restored), "seed {seed}, cut {cuts}: another content than a moment ago");
-                (held, under_way) = commit_until_cut(&storage, &mut dice, held);
-                disk.lock().cut(&mut dice);
+                assert!(
+                    acknowledged.matches(&restored),
+                    "seed {seed}, cut {cuts}: the contents changed since the store was last opened"
+                );
+                (acknowledged, in_flight) = commit_until_cut(&storage, &mut rng, acknowledged);
+                disk.lock().cut_power(&mut rng);
             } else {
-                disk.lock().cut(&mut dice);
+                disk.lock().cut_power(&mut rng);
             }
             cuts += 1;
-            in_the_middle += u32::from(under_way.is_some());
+            interrupted_commits += u32::from(in_flight.is_some());
 
-            disk.power(u64::MAX);
+            disk.power_on_for(u64::MAX);
             let opened = Storage::open_on(disk.clone());
             let (storage, restored) = opened.unwrap_or_else(|e| panic!("seed {seed}, cut {cuts}: {e}"));
-            let whole = under_way.filter(|next| next.is(&restored));
+            let completed = in_flight.filter(|next| next.matches(&restored));
             assert!(
-                whole.is_some() || held.is(&restored),
-                "seed {seed}, cut {cuts}: something acknowledged is missing, or half a batch is there"
+                completed.is_some() || acknowledged.matches(&restored),
+                "seed {seed}, cut {cuts}: an acknowledged write is missing, or a batch is only partly \
+                 written"
             );
-            held = whole.unwrap_or(held);
-            // Not closed in order: the next round begins from what is synced.
-            disk.lock().cut(&mut dice);
+            acknowledged = completed.unwrap_or(acknowledged);
+            // Skip the clean shutdown, so that the next round starts from the synced state.
+            disk.lock().cut_power(&mut rng);
             drop(storage);
         }
     }
-    assert!(in_the_middle > 300, "only {in_the_middle} of the cuts hit a commit");
+    assert!(interrupted_commits > 300, "only {interrupted_commits} of the cuts hit a commit");
 }
 
 #[test]
 fn a_commit_that_fails_is_not_acknowledged_and_later_ones_may_succeed_after_reopening() {
-    let disk = CutDisk::default();
-    disk.power(u64::MAX);
+    let disk = PowerLossDisk::default();
+    disk.power_on_for(u64::MAX);
     let (storage, _) = Storage::open_on(disk.clone()).unwrap();
     let put = |n: u8| vec![Write::PutRecord { key: vec![n], value: vec![n; 10] }];
     storage.commit(&put(1)).unwrap();
-    disk.power(1);
+    disk.power_on_for(1);
     let error = storage.commit(&put(2)).unwrap_err();
     assert!(matches!(error, StorageError::Redb(_)) && error.to_string().contains("power"), "{error}");
     drop(storage);
-    disk.lock().cut(&mut Dice(1));
-    disk.power(u64::MAX);
+    disk.lock().cut_power(&mut SplitMix64(1));
+    disk.power_on_for(u64::MAX);
     let (storage, restored) = Storage::open_on(disk).unwrap();
     assert!(restored.records.contains(&vec![1; 10]));
     storage.commit(&put(3)).unwrap();

@@ -1,8 +1,8 @@
-//! The task that writes. It outlives a disk that is full, read-only or broken for a while: it tries
-//! until what waits is durable, and acknowledges nothing before.
+//! The background task that writes to the store. If the disk is temporarily full, read-only or failing, the
+//! task retries until the pending writes are durable, and acknowledges them only then.
 
-use super::place::Place;
-use super::waiting::Waiting;
+use super::location::StoreLocation;
+use super::pending::PendingWrites;
 use super::{Storage, StorageError};
 use orbweave_core::io::{BatchId, Write};
 use orbweave_model::Backoff;
@@ -12,36 +12,36 @@ use tokio::sync::{Notify, watch};
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
-/// Between two attempts, doubling.
-const PAUSE: Backoff = Backoff { first: Duration::from_millis(500), longest: Duration::from_secs(5) };
-/// A disk that takes longer for one transaction counts as one that takes none.
-const SLOW: Duration = Duration::from_secs(5);
-/// How often the disk's room is looked at while nothing is written.
-const LOOK: Duration = Duration::from_secs(5);
+/// Initial and maximum delay between write attempts. The delay doubles after each failure.
+const RETRY_DELAY: Backoff = Backoff { initial: Duration::from_millis(500), max: Duration::from_secs(5) };
+/// Time after which a running transaction causes the disk to be reported as not accepting writes.
+const SLOW_COMMIT_THRESHOLD: Duration = Duration::from_secs(5);
+/// Interval at which an idle writer checks the free disk space.
+const FREE_SPACE_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// How often an idle writer checks whether a compaction is ready.
 const COMPACTION_POLL: Duration = Duration::from_millis(50);
 /// With more than this queued behind a running transaction, the node stops accepting new data.
 const QUEUED_BYTES_MAX: u64 = 64 << 20;
 
-/// Why nothing new can be written.
+/// The reason why the disk is not accepting new writes.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Refusal {
-    /// In words.
-    pub why: String,
-    /// Attempts in a row that failed.
+pub struct WriteRefusal {
+    /// Human-readable description of the problem.
+    pub reason: String,
+    /// Number of consecutive failed write attempts.
     pub attempts: u32,
 }
 
-/// How far the disk is.
+/// The writer's progress and the state of the disk.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Progress {
-    /// The last durable batch; all before it are durable too.
+pub struct WriteProgress {
+    /// The last durable batch. All earlier batches are durable too.
     pub durable: BatchId,
-    /// Whether it takes nothing now.
-    pub refusal: Option<Refusal>,
+    /// Set while the disk is not accepting new writes.
+    pub refusal: Option<WriteRefusal>,
 }
 
-/// Hands batches over to the task that writes.
+/// A handle that queues batches for the writer task.
 pub struct Writer {
     queue: Arc<Queue>,
     task: JoinHandle<()>,
@@ -49,16 +49,16 @@ pub struct Writer {
 
 #[derive(Default)]
 struct Queue {
-    /// What came since the last attempt began, and whether no more will come.
-    waiting: Mutex<(Waiting, bool)>,
-    news: Notify,
+    /// The writes queued since the last attempt started, and whether the queue is closed.
+    pending: Mutex<(PendingWrites, bool)>,
+    changed: Notify,
     /// Notified when more than [`QUEUED_BYTES_MAX`] are waiting.
     overflow: Notify,
 }
 
 impl Queue {
-    fn lock(&self) -> MutexGuard<'_, (Waiting, bool)> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> MutexGuard<'_, (PendingWrites, bool)> {
+        self.pending.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     async fn overflowed(&self) {
@@ -67,23 +67,23 @@ impl Queue {
         }
     }
 
-    fn end(&self) {
+    fn close(&self) {
         self.lock().1 = true;
-        self.news.notify_one();
+        self.changed.notify_one();
     }
 }
 
 impl Writer {
-    /// Begins to write. The reports end when another store has the place of this one.
-    pub fn spawn(storage: Storage, place: impl Place) -> (Self, watch::Receiver<Progress>) {
+    /// Spawns the writer task. The progress channel closes if the store's file is deleted or replaced.
+    pub fn spawn(storage: Storage, location: impl StoreLocation) -> (Self, watch::Receiver<WriteProgress>) {
         let queue = Arc::new(Queue::default());
-        let (told, reports) = watch::channel(Progress { durable: BatchId(0), refusal: None });
-        let store = Store { storage: Some(storage), place, lacks: None };
-        let task = tokio::spawn(write(store, Arc::clone(&queue), told));
-        (Self { queue, task }, reports)
+        let (progress_tx, progress_rx) = watch::channel(WriteProgress { durable: BatchId(0), refusal: None });
+        let store = ReopenableStore { storage: Some(storage), location, shortage: None };
+        let task = tokio::spawn(run_writer(store, Arc::clone(&queue), progress_tx));
+        (Self { queue, task }, progress_rx)
     }
 
-    /// Hands the next batch over; never waits.
+    /// Queues the next batch without blocking.
     pub fn write(&self, batch: BatchId, writes: Vec<Write>) {
         let mut queue = self.queue.lock();
         queue.0.add(batch, writes);
@@ -91,118 +91,123 @@ impl Writer {
             self.queue.overflow.notify_one();
         }
         drop(queue);
-        self.queue.news.notify_one();
+        self.queue.changed.notify_one();
     }
 
-    /// Waits until all that was handed over is durable, or the disk refuses it once more.
+    /// Waits until all queued batches are durable, or one more write attempt fails.
     pub async fn finish(mut self) {
-        self.queue.end();
+        self.queue.close();
         let _ = (&mut self.task).await;
     }
 }
 
 impl Drop for Writer {
     fn drop(&mut self) {
-        self.queue.end();
+        self.queue.close();
     }
 }
 
 #[derive(Debug, thiserror::Error)]
-enum Failure {
+enum CommitError {
     #[error(transparent)]
     Disk(#[from] StorageError),
-    #[error("its file was deleted or replaced meanwhile")]
+    #[error("the store's file was deleted or replaced")]
     Replaced,
 }
 
-/// The store, and its place.
-struct Store<P> {
-    /// None after a write failed: redb takes no more then, and the next attempt opens it anew.
+/// The store together with the location from which it can be reopened.
+struct ReopenableStore<P> {
+    /// `None` after a failed write. redb rejects all further writes, so the next attempt reopens the store.
     storage: Option<Storage>,
-    place: P,
-    /// Why nothing new should be taken though writes pass.
-    lacks: Option<String>,
+    location: P,
+    /// The reason to reject new data although writes still succeed, such as low disk space.
+    shortage: Option<String>,
 }
 
-impl<P: Place> Store<P> {
-    /// Empties `waiting` once it is durable, and returns its last batch.
-    fn commit(&mut self, waiting: &mut Waiting) -> Result<Option<BatchId>, Failure> {
-        let durable = waiting.last();
+impl<P: StoreLocation> ReopenableStore<P> {
+    /// Commits the pending writes, clears them on success, and returns the ID of their last batch.
+    fn commit(&mut self, pending: &mut PendingWrites) -> Result<Option<BatchId>, CommitError> {
+        let durable = pending.last_batch();
         if durable.is_some() {
             let storage = match self.storage.take() {
                 Some(storage) => storage,
-                None => self.place.open()?.ok_or(Failure::Replaced)?,
+                None => self.location.open()?.ok_or(CommitError::Replaced)?,
             };
-            storage.commit(waiting.writes())?;
+            storage.commit(pending.writes())?;
             self.storage = Some(storage);
         }
-        let committed = std::mem::take(waiting);
-        self.storage = self.storage.take().and_then(|storage| self.place.compact(storage, committed));
-        self.lacks = self.place.lacks(self.lacks.is_some());
+        let committed = std::mem::take(pending);
+        self.storage = self.storage.take().and_then(|storage| self.location.compact(storage, committed));
+        self.shortage = self.location.low_space_reason(self.shortage.is_some());
         Ok(durable)
     }
 }
 
-async fn write<P: Place>(mut store: Store<P>, queue: Arc<Queue>, told: watch::Sender<Progress>) {
-    let mut waiting = Waiting::default();
-    let (mut attempts, mut pause) = (0, PAUSE.first);
+async fn run_writer<P: StoreLocation>(
+    mut store: ReopenableStore<P>,
+    queue: Arc<Queue>,
+    progress_tx: watch::Sender<WriteProgress>,
+) {
+    let mut pending = PendingWrites::default();
+    let (mut attempts, mut retry_delay) = (0, RETRY_DELAY.initial);
     loop {
-        if waiting.last().is_none() {
-            let idle = if store.place.is_compacting() { COMPACTION_POLL } else { LOOK };
-            let _ = timeout(idle, queue.news.notified()).await;
+        if pending.last_batch().is_none() {
+            let idle =
+                if store.location.is_compacting() { COMPACTION_POLL } else { FREE_SPACE_CHECK_INTERVAL };
+            let _ = timeout(idle, queue.changed.notified()).await;
         }
-        let ends = {
+        let is_closed = {
             let mut queue = queue.lock();
-            waiting.append(std::mem::take(&mut queue.0));
+            pending.append(std::mem::take(&mut queue.0));
             queue.1
         };
-        let mut work = tokio::task::spawn_blocking(move || {
-            let result = store.commit(&mut waiting);
-            (store, waiting, result)
+        let mut commit_task = tokio::task::spawn_blocking(move || {
+            let result = store.commit(&mut pending);
+            (store, pending, result)
         });
-        let refuse = |why: String, attempts| {
-            told.send_modify(|progress| progress.refusal = Some(Refusal { why, attempts }));
+        let report_refusal = |reason: String, attempts| {
+            progress_tx.send_modify(|progress| progress.refusal = Some(WriteRefusal { reason, attempts }));
         };
-        let worked = tokio::select! {
+        let joined = tokio::select! {
             biased;
-            worked = &mut work => worked,
-            () = sleep(SLOW) => {
-                refuse(format!("it has not answered for {} s", SLOW.as_secs()), attempts);
-                work.await
+            joined = &mut commit_task => joined,
+            () = sleep(SLOW_COMMIT_THRESHOLD) => {
+                report_refusal(format!("the disk has not responded for {} s", SLOW_COMMIT_THRESHOLD.as_secs()), attempts);
+                commit_task.await
             }
             () = queue.overflowed() => {
-                refuse(format!("more than {} MiB of writes are queued for it", QUEUED_BYTES_MAX >> 20), attempts);
-                work.await
+                report_refusal(format!("more than {} MiB of writes are queued for the disk", QUEUED_BYTES_MAX >> 20), attempts);
+                commit_task.await
             }
         };
-        let Ok(worked) = worked else { return };
+        let Ok(joined) = joined else { return };
         let result;
-        (store, waiting, result) = worked;
+        (store, pending, result) = joined;
         match result {
             Ok(durable) => {
-                let refusal = store.lacks.clone().map(|why| Refusal { why, attempts: 0 });
-                told.send_if_modified(|progress| {
-                    let next = Progress { durable: durable.unwrap_or(progress.durable), refusal };
-                    let is_news = *progress != next;
+                let refusal = store.shortage.clone().map(|reason| WriteRefusal { reason, attempts: 0 });
+                progress_tx.send_if_modified(|progress| {
+                    let next = WriteProgress { durable: durable.unwrap_or(progress.durable), refusal };
+                    let changed = *progress != next;
                     *progress = next;
-                    is_news
+                    changed
                 });
-                (attempts, pause) = (0, PAUSE.first);
-                if ends {
+                (attempts, retry_delay) = (0, RETRY_DELAY.initial);
+                if is_closed {
                     return;
                 }
             }
-            Err(error @ Failure::Replaced) => {
-                return tracing::error!(%error, "the store cannot be written any more: the node stops");
+            Err(error @ CommitError::Replaced) => {
+                return tracing::error!(%error, "cannot write to the store any more: stopping the node");
             }
             Err(error) => {
                 attempts += 1;
-                refuse(error.to_string(), attempts);
-                if ends {
-                    return tracing::error!(%error, "what was not acknowledged is not written");
+                report_refusal(error.to_string(), attempts);
+                if is_closed {
+                    return tracing::error!(%error, "discarding unacknowledged writes at shutdown");
                 }
-                sleep(pause).await;
-                pause = PAUSE.next(pause);
+                sleep(retry_delay).await;
+                retry_delay = RETRY_DELAY.next(retry_delay);
             }
         }
     }

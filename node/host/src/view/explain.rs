@@ -1,4 +1,5 @@
-//! `why`, `plan` and the verdicts of `describe`: from what the core knows to what the API says.
+//! Converts the core's scheduling state into the API responses for `why`, `plan` and the verdicts of
+//! `describe`.
 
 use crate::view;
 use orbweave_api::types::{
@@ -14,14 +15,14 @@ use orbweave_scheduler::term;
 use orbweave_scheduler::verdict::{self, Reason};
 use std::cmp::Reverse;
 
-/// Why a slot is where it is, or nowhere.
+/// Explains why a slot is placed on its node, or is not placed.
 pub fn why(node: &Node, name: &WorkloadName, slot: u32) -> Option<Why> {
     let why = node.why(name, slot)?;
     let generation = node.workload(name)?.spec.generation;
     let claims = node.slots(name).into_iter().filter(|s| s.slot == slot && s.holding.is_some());
     let refused = |place: &&Place| place.verdict != verdict::Verdict::Fits;
     let reasons = Reason::of(why.places.iter().filter(refused).map(|place| &place.verdict));
-    let mut places: Vec<PlaceView> = why.places.iter().map(|p| place(node, &why, p)).collect();
+    let mut places: Vec<PlaceView> = why.places.iter().map(|p| candidate_view(node, &why, p)).collect();
     places.sort_by_key(|place| (!place.fits, Reverse(place.score), place.node.name.clone()));
     Some(Why {
         workload: name.clone(),
@@ -29,36 +30,36 @@ pub fn why(node: &Node, name: &WorkloadName, slot: u32) -> Option<Why> {
         slot,
         answer: why.answer.clone(),
         claims: claims.map(|claim| view::instance(node, name, &claim, String::new())).collect(),
-        keeper: why.keeper.map(|id| named(node, id)),
-        placers: why.placers.iter().map(|id| named(node, *id)).collect(),
-        offered_to: why.offered_to.map(|id| named(node, id)),
+        keeper: why.keeper.map(|id| node_ref(node, id)),
+        placers: why.placers.iter().map(|id| node_ref(node, *id)).collect(),
+        offered_to: why.offered_to.map(|id| node_ref(node, id)),
         acts_in_ms: why.acts_in.map(view::millis),
-        reasons: reasons.iter().map(reason).collect(),
+        reasons: reasons.iter().map(reason_view).collect(),
         places,
         terms: term::ALL.iter().map(|term| (term.name.to_owned(), term.about.to_owned())).collect(),
         last_failure: None,
     })
 }
 
-fn named(node: &Node, id: NodeId) -> NodeRef {
+fn node_ref(node: &Node, id: NodeId) -> NodeRef {
     NodeRef { id, name: node.name(id) }
 }
 
-fn reason(reason: &Reason) -> ReasonView {
+fn reason_view(reason: &Reason) -> ReasonView {
     ReasonView { text: reason.verdict.to_string(), nodes: u32::try_from(reason.nodes).unwrap_or(u32::MAX) }
 }
 
-fn place(node: &Node, why: &why::Why, place: &Place) -> PlaceView {
+fn candidate_view(node: &Node, why: &why::Why, place: &Place) -> PlaceView {
     let fits = place.verdict == verdict::Verdict::Fits;
     let holds = why.holdings.iter().any(|h| h.holder == place.node);
     let text = match (holds, fits) {
         (true, true) => "holds it".to_owned(),
-        (true, false) => format!("holds it, and would not take it today: {}", place.verdict),
-        (false, true) if why.keeper.is_some() => "fits, and is not needed".to_owned(),
+        (true, false) => format!("holds it, but would not be chosen now: {}", place.verdict),
+        (false, true) if why.keeper.is_some() => "fits, but is not needed".to_owned(),
         (false, _) => place.verdict.to_string(),
     };
     PlaceView {
-        node: named(node, place.node),
+        node: node_ref(node, place.node),
         fits,
         text,
         held: place.held,
@@ -67,16 +68,16 @@ fn place(node: &Node, why: &why::Why, place: &Place) -> PlaceView {
     }
 }
 
-/// Why a slot has no holder, in a few words.
-pub fn in_a_few_words(node: &Node, name: &WorkloadName, slot: u32) -> String {
-    let answer = node.why(name, slot).map(|why| why.answer).unwrap_or_default();
-    match answer.split_once(": ") {
+/// Returns a short explanation of why a slot has no holder.
+pub fn vacancy_reason(node: &Node, name: &WorkloadName, slot: u32) -> String {
+    let explanation = node.why(name, slot).map(|why| why.answer).unwrap_or_default();
+    match explanation.split_once(": ") {
         Some((_, why)) => why.to_owned(),
-        None => answer,
+        None => explanation,
     }
 }
 
-/// Why each node does or does not hold a replica.
+/// Explains for each node why it does or does not hold a replica.
 pub fn verdicts(node: &Node, name: &WorkloadName) -> Vec<Verdict> {
     let holders = node.holders(name);
     let Some(why) = node.why(name, 0) else { return Vec::new() };
@@ -85,10 +86,10 @@ pub fn verdicts(node: &Node, name: &WorkloadName) -> Vec<Verdict> {
     let verdict = |place: &Place| {
         let held = node.held_of(name, place.node);
         let (eligible, text) = match (holders.contains(&place.node), &place.verdict) {
-            (true, _) if on_each_node => (true, "holds one, as each node that may".to_owned()),
+            (true, _) if on_each_node => (true, "holds one replica, like every eligible node".to_owned()),
             (true, _) => (true, format!("holds {held} of {wanted} slots")),
             (false, verdict::Verdict::Fits) if why.keeper.is_some() => {
-                (true, "fits, and is not needed".to_owned())
+                (true, "fits, but is not needed".to_owned())
             }
             (false, verdict) => (false, verdict.to_string()),
         };
@@ -97,7 +98,7 @@ pub fn verdicts(node: &Node, name: &WorkloadName) -> Vec<Verdict> {
     why.places.iter().map(verdict).collect()
 }
 
-/// How far the last change of a workload is.
+/// Returns the progress of a workload's latest rollout.
 pub fn rollout(node: &Node, name: &WorkloadName, spec: &WorkloadSpec) -> Option<RolloutView> {
     let progress = node.progress(name)?;
     let rollout = spec.rollout.as_ref()?;
@@ -118,49 +119,51 @@ pub fn rollout(node: &Node, name: &WorkloadName, spec: &WorkloadSpec) -> Option<
     })
 }
 
-/// How far the last change of each workload is.
+/// Returns the progress of each workload's latest rollout.
 pub fn rollouts(node: &Node) -> Vec<WorkloadRollout> {
-    let of = |report: WorkloadReport| {
+    let to_rollout = |report: WorkloadReport| {
         let rollout = rollout(node, &report.name, &report.spec).filter(|_| !report.spec.deleted)?;
         Some(WorkloadRollout::new(report.name, rollout))
     };
-    node.workloads().into_iter().filter_map(of).collect()
+    node.workloads().into_iter().filter_map(to_rollout).collect()
 }
 
-/// What a specification would change.
+/// Returns the changes that deploying a specification would cause.
 pub fn plan(node: &Node, name: &WorkloadName, spec: &WorkloadSpec) -> Plan {
     let mut plan = node.plan(name, spec);
     if let Some(known) = node.workload(name) {
-        after_rollback(node, name, &known.spec, spec, &mut plan.slots);
+        adjust_for_rollback(node, name, &known.spec, spec, &mut plan.slots);
     }
-    let taken = spec.route.clone().and_then(|route| view::rival(node, name, route));
-    let taken = taken.map(|(other, place)| format!("{place} is the route of {other} already"));
+    let route_conflict = spec.route.clone().and_then(|route| view::route_conflict(node, name, route));
+    let route_conflict =
+        route_conflict.map(|(other, place)| format!("{place} is already the route of {other}"));
     Plan {
         workload: name.clone(),
         changes: plan.changes(),
-        fits: plan.fits() && taken.is_none(),
-        slots: plan.slots.iter().map(|slot| planned(node, slot)).collect(),
+        fits: plan.fits() && route_conflict.is_none(),
+        slots: plan.slots.iter().map(|slot| planned_view(node, slot)).collect(),
         unsought: plan.unsought,
-        refused: plan.refused.or(taken),
+        refused: plan.refused.or(route_conflict),
     }
 }
 
-/// Where replicas went back to the revision before, they do not run what is wanted: that begins when it is tried
-/// once more, and what they run stays.
-fn after_rollback(
+/// Adjusts the plan for a workload whose replicas were rolled back to the previous revision. Deploying that
+/// revision leaves the replicas unchanged; retrying the failed revision restarts them.
+fn adjust_for_rollback(
     node: &Node,
     name: &WorkloadName,
-    known: &WorkloadSpec,
+    current: &WorkloadSpec,
     spec: &WorkloadSpec,
     slots: &mut [plan::Planned],
 ) {
-    let went_back = rollout(node, name, known).is_some_and(|view| view.state == RolloutState::RolledBack);
-    let previous = known.rollout.as_ref().and_then(|rollout| rollout.previous.as_ref());
-    let Some(runs) = previous.filter(|_| went_back) else { return };
-    let (fate, why) = if spec.run_key() == runs.run_key() {
+    let is_rolled_back =
+        rollout(node, name, current).is_some_and(|view| view.state == RolloutState::RolledBack);
+    let previous = current.rollout.as_ref().and_then(|rollout| rollout.previous.as_ref());
+    let Some(running) = previous.filter(|_| is_rolled_back) else { return };
+    let (fate, why) = if spec.run_key() == running.run_key() {
         (plan::Fate::Stays, None)
-    } else if spec.run_key() == known.run_key() && rollout::mark_of(spec) != rollout::mark_of(known) {
-        let why = format!("generation {} did not come up: it is tried once more", known.generation);
+    } else if spec.run_key() == current.run_key() && rollout::mark_of(spec) != rollout::mark_of(current) {
+        let why = format!("generation {} failed to start and will be retried", current.generation);
         (plan::Fate::BeginsAnew, Some(why))
     } else {
         return;
@@ -173,7 +176,7 @@ fn after_rollback(
     }
 }
 
-fn planned(node: &Node, planned: &plan::Planned) -> PlannedView {
+fn planned_view(node: &Node, planned: &plan::Planned) -> PlannedView {
     PlannedView {
         slot: planned.slot,
         fate: match planned.fate {
@@ -184,8 +187,8 @@ fn planned(node: &Node, planned: &plan::Planned) -> PlannedView {
             plan::Fate::Ends => Fate::Ends,
             plan::Fate::Nowhere => Fate::Nowhere,
         },
-        from: planned.from.map(|id| named(node, id)),
-        to: planned.to.map(|id| named(node, id)),
+        from: planned.from.map(|id| node_ref(node, id)),
+        to: planned.to.map(|id| node_ref(node, id)),
         why: planned.why.clone(),
     }
 }

@@ -6,15 +6,15 @@ use orbweave_core::Node;
 use orbweave_core::exclusive::Exclusive;
 use orbweave_model::{NodeId, WorkloadName};
 
-/// All groups.
+/// Returns all voter groups.
 pub fn all(node: &Node) -> Vec<GroupView> {
     let mut groups: Vec<GroupView> = node.voter_groups().into_iter().map(GroupView::from).collect();
     add_users(node, &mut groups);
     groups
 }
 
-/// The group of one workload.
-pub fn one(node: &Node, name: &WorkloadName) -> Option<GroupView> {
+/// Returns the voter group of one workload.
+pub fn for_workload(node: &Node, name: &WorkloadName) -> Option<GroupView> {
     let mut group = GroupView::from(node.voter_group(name)?);
     add_users(node, std::slice::from_mut(&mut group));
     Some(group)
@@ -38,16 +38,21 @@ fn add_users(node: &Node, groups: &mut [GroupView]) {
     }
 }
 
-/// The voters, and the previous ones during a change. Scripts stop an old voter once the latter are gone.
-fn voters_and_before(node: &Node, name: &WorkloadName, recorded: &Exclusive) -> (Vec<NodeId>, Vec<NodeId>) {
+/// Returns the current voters and, during a change, the previous ones. Scripts stop an old voter once the
+/// second list is empty.
+fn current_and_previous_voters(
+    node: &Node,
+    name: &WorkloadName,
+    recorded: &Exclusive,
+) -> (Vec<NodeId>, Vec<NodeId>) {
     let Some(group) = node.voter_group(name) else { return (recorded.lenders().to_vec(), Vec::new()) };
     let (voters, before) = group.change.map_or((group.voters, Vec::new()), |change| (change.to, change.from));
     (voters.iter().map(|voter| voter.node).collect(), before)
 }
 
-/// The voters of a workload's stores, and their size if this node is one.
+/// Returns the voters of a workload's stores, and the size of the stores if this node is a voter.
 pub fn stores(node: &Node, name: &WorkloadName) -> Option<StoresView> {
-    let (voters, before) = voters_and_before(node, name, node.store_voters(name)?);
+    let (voters, before) = current_and_previous_voters(node, name, node.store_voters(name)?);
     let size = node.store_size(name);
     Some(StoresView {
         voters,
@@ -57,9 +62,9 @@ pub fn stores(node: &Node, name: &WorkloadName) -> Option<StoresView> {
     })
 }
 
-/// The voters of exclusive work.
+/// Returns the voters and lease duration of an exclusive workload.
 pub fn exclusive(node: &Node, name: &WorkloadName) -> Option<ExclusiveView> {
     let exclusive = node.exclusive(name)?;
-    let (voters, before) = voters_and_before(node, name, exclusive);
+    let (voters, before) = current_and_previous_voters(node, name, exclusive);
     Some(ExclusiveView { voters, lease_ms: exclusive.lease_ms, before })
 }

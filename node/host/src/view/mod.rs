@@ -1,4 +1,4 @@
-//! From what the node reports to what the API and ingress say.
+//! Converts the node's reports into API views and the ingress route table.
 
 pub mod explain;
 pub mod groups;
@@ -24,15 +24,15 @@ use orbweave_trust::Release;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// A request's time where its route names none.
+/// Request deadline for routes that do not specify one.
 const DEADLINE_DEFAULT: Duration = Duration::from_secs(30);
 
 pub fn millis(span: Duration) -> u64 {
     u64::try_from(span.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// Every member as this node shows it. One on scheduled links judges nobody: whom it has no
-/// link to is out of reach, and not down.
+/// Returns all members as this node reports them. A node on scheduled links does not detect failures, so it
+/// reports a member without a link as dark instead of down.
 fn members(node: &Node) -> Vec<MemberReport> {
     let mut members = node.members();
     if node.is_scheduled(node.id()) {
@@ -44,7 +44,7 @@ fn members(node: &Node) -> Vec<MemberReport> {
     members
 }
 
-/// Members by state.
+/// Counts the members in each state.
 pub fn member_counts(node: &Node) -> MemberCounts {
     let members = members(node);
     let count = |states: &[MemberState]| members.iter().filter(|m| states.contains(&m.state)).count() as u32;
@@ -58,7 +58,8 @@ pub fn member_counts(node: &Node) -> MemberCounts {
     }
 }
 
-/// Every member. One that was not heard yet, as just after a start, counts as down.
+/// Returns a view of every member. A member that has not been seen yet, such as right after startup, is
+/// reported as down.
 pub fn nodes(node: &Node) -> Vec<NodeView> {
     let view = |member: MemberReport| NodeView {
         id: member.node,
@@ -78,7 +79,7 @@ pub fn nodes(node: &Node) -> Vec<NodeView> {
         this: member.node == node.id(),
         zone: member.info.zone.clone(),
         scheduled: member.info.is_scheduled(),
-        labels: uses::shown(&member.info.labels),
+        labels: uses::user_labels(&member.info.labels),
         addresses: member.info.socket_addresses(),
         capacity: member.info.capacity,
         free: member.load.map_or(member.info.capacity, |l| l.free),
@@ -96,13 +97,13 @@ pub fn nodes(node: &Node) -> Vec<NodeView> {
     members(node).into_iter().map(view).collect()
 }
 
-/// Every workload.
+/// Returns a view of every workload.
 pub fn workloads(node: &Node) -> Vec<WorkloadView> {
     let conflicts = route_table(node).conflicts();
     node.workloads().iter().map(|report| workload(node, report, &conflicts)).collect()
 }
 
-/// The workloads that a revocation stopped.
+/// Returns the stop reason of each workload that a revocation stopped.
 pub fn stop_reasons(node: &Node) -> StopReasons {
     let reason = |report: WorkloadReport| {
         let reason = node.stop_reason(&report.name).filter(|_| !report.spec.deleted)?;
@@ -111,31 +112,34 @@ pub fn stop_reasons(node: &Node) -> StopReasons {
     node.workloads().into_iter().filter_map(reason).collect()
 }
 
-/// Another workload that has the route of one that is handed in, and that route in words.
-pub fn rival(node: &Node, name: &WorkloadName, route: Route) -> Option<(WorkloadName, String)> {
-    route_table(node).rival(name, &http_route(route)).map(|(other, place)| (other.clone(), place))
+/// Returns another workload that already uses `route`, together with the formatted route.
+pub fn route_conflict(node: &Node, name: &WorkloadName, route: Route) -> Option<(WorkloadName, String)> {
+    route_table(node)
+        .rival(name, &http_route(route))
+        .map(|(other, formatted_route)| (other.clone(), formatted_route))
 }
 
-/// One workload.
+/// Returns the view of one workload.
 pub fn workload(node: &Node, report: &WorkloadReport, conflicts: &[Conflict]) -> WorkloadView {
     let spec = &report.spec;
     let statement = report.release.as_ref().ok().map(Release::statement);
     let slots = node.slots(&report.name);
-    let count = |so: &dyn Fn(&SlotReport) -> bool| {
-        let wanted = slots.iter().filter(|s| s.slot < spec.replicas && so(s));
+    let count = |predicate: &dyn Fn(&SlotReport) -> bool| {
+        let wanted = slots.iter().filter(|s| s.slot < spec.replicas && predicate(s));
         wanted.map(|s| s.slot).collect::<BTreeSet<u32>>().len() as u32
     };
-    let rivals = conflicts.iter().filter(|c| c.workloads.contains(&report.name)).flat_map(|c| &c.workloads);
+    let conflicting =
+        conflicts.iter().filter(|c| c.workloads.contains(&report.name)).flat_map(|c| &c.workloads);
     WorkloadView {
         name: report.name.clone(),
         namespace: spec.namespace(),
         application: spec.part_of.as_ref().map(|part| part.application.clone()),
         generation: spec.generation,
         version: statement.map(|s| s.version.clone()).unwrap_or_default(),
-        // There is to be one at least: nobody waits for nothing.
+        // Report at least one desired replica, so that clients never wait for zero replicas.
         replicas: if spec.is_on_each_node() { count(&|_| true).max(1) } else { spec.replicas },
         on_each_node: spec.is_on_each_node(),
-        running: count(&runs),
+        running: count(&is_running),
         deleted: spec.deleted,
         component: statement.map_or(Hash([0; 32]), |s| s.blake3),
         route: spec.route.as_ref().map(|route| RouteView {
@@ -144,7 +148,7 @@ pub fn workload(node: &Node, report: &WorkloadReport, conflicts: &[Conflict]) ->
             idempotent: route.idempotent,
             deadline_ms: route.deadline_ms,
         }),
-        rivals: rivals.filter(|name| **name != report.name).cloned().collect(),
+        rivals: conflicting.filter(|name| **name != report.name).cloned().collect(),
         created_ms: report.hlc.wall.0,
         rolled_back_to: explain::rollout(node, &report.name, spec)
             .filter(|rollout| rollout.state == RolloutState::RolledBack)
@@ -152,7 +156,7 @@ pub fn workload(node: &Node, report: &WorkloadReport, conflicts: &[Conflict]) ->
     }
 }
 
-/// Every namespace that has a workload or a quota.
+/// Returns a view of every namespace that has a workload or a quota.
 pub fn quotas(node: &Node) -> Vec<QuotaView> {
     let view = |report: NamespaceReport| QuotaView {
         namespace: report.namespace,
@@ -165,34 +169,34 @@ pub fn quotas(node: &Node) -> Vec<QuotaView> {
     node.namespaces().into_iter().map(view).collect()
 }
 
-/// Whether a slot runs, here or in the zone that keeps it.
-fn runs(slot: &SlotReport) -> bool {
+/// Returns whether a slot's replica is running, in this zone or in the zone that the slot is assigned to.
+fn is_running(slot: &SlotReport) -> bool {
     match slot.zone {
         Some(_) => slot.elsewhere_runs,
         None => slot.holding.is_some_and(|h| h.phase == rivals::Phase::Running),
     }
 }
 
-/// Every slot and who holds it, those that are not wanted any more among them.
+/// Returns every slot of a workload with its holder, including surplus slots.
 pub fn instances(node: &Node, report: &WorkloadReport) -> Vec<InstanceView> {
     let name = &report.name;
     let slots: Vec<SlotReport> = node.slots(name).into_iter().chain(node.surplus(name)).collect();
     let first_vacant = slots.iter().find(|s| s.holding.is_none() && s.zone.is_none());
-    let vacant = first_vacant.map(|slot| explain::in_a_few_words(node, name, slot.slot));
+    let vacant = first_vacant.map(|slot| explain::vacancy_reason(node, name, slot.slot));
     let mut holders = BTreeMap::<u32, usize>::new();
     slots.iter().for_each(|s| *holders.entry(s.slot).or_default() += 1);
     let note = |slot: &SlotReport| match slot.holding.map(|h| h.phase) {
         None => match &slot.zone {
-            Some(zone) => format!("kept by zone {zone}"),
+            Some(zone) => format!("assigned to zone {zone}"),
             None => vacant.clone().unwrap_or_default(),
         },
-        Some(_) if report.spec.deleted => "the workload was deleted: finishes what it has".to_owned(),
+        Some(_) if report.spec.deleted => "the workload was deleted: finishing current requests".to_owned(),
         Some(_) if slot.slot >= report.spec.replicas => {
-            "not wanted any more: finishes what it has".to_owned()
+            "no longer needed: finishing current requests".to_owned()
         }
-        Some(rivals::Phase::Draining) => "given up here: finishes what it has".to_owned(),
+        Some(rivals::Phase::Draining) => "released by this node: finishing current requests".to_owned(),
         Some(_) if holders.get(&slot.slot) > Some(&1) => {
-            "held more than once: one of them will stay".to_owned()
+            "claimed by several nodes: only one will keep it".to_owned()
         }
         Some(_) => String::new(),
     };
@@ -221,14 +225,14 @@ pub fn instance(node: &Node, name: &WorkloadName, slot: &SlotReport, note: Strin
         elsewhere_runs: slot.elsewhere_runs,
         epoch: slot.holding.map_or(0, |h| h.epoch),
         generation: slot.generation,
-        // Zero stands for what is not known.
+        // Zero means unknown.
         since_ms: slot.here.as_ref().map_or(0, |(_, _, since)| millis(*since).max(1)),
         instance: slot.here.as_ref().and_then(|(instance, _, _)| *instance),
         note,
     }
 }
 
-/// What a release states.
+/// Returns the view of a release's statement.
 pub fn release(release: &Release) -> ReleaseView {
     let s = release.statement();
     ReleaseView {
@@ -244,7 +248,7 @@ pub fn release(release: &Release) -> ReleaseView {
     }
 }
 
-/// The routes for ingress.
+/// Builds the route table for the ingress.
 pub fn route_table(node: &Node) -> RouteTable {
     RouteTable::new(node.routes().into_iter().map(route_entry))
         .with_down(node.down())

@@ -1,4 +1,4 @@
-//! What people may know of messages: topics, and what waits.
+//! Admin API views of messaging: topics and message queues.
 
 use orbweave_api::explanation::NodeRef;
 use orbweave_api::message::{QueueView, TopicsView, WayView};
@@ -7,24 +7,24 @@ use orbweave_core::messages::{Queue, TopicFilter, Way};
 use orbweave_core::workload::WorkloadOptions;
 use orbweave_model::WorkloadName;
 
-/// The topics that a workload names; none where it names none.
+/// Returns the topics that a workload declares, or `None` if it declares none.
 pub fn topics(node: &Node, workload: &WorkloadName) -> Option<TopicsView> {
     let topics = WorkloadOptions::decode(&node.spec_of(workload)?).ok()?.topics?;
     let texts = |filters: &[TopicFilter]| filters.iter().map(ToString::to_string).collect();
     Some(TopicsView { publish: texts(&topics.publishes), subscribe: texts(&topics.subscribes) })
 }
 
-/// The messages that wait on this node.
+/// Returns the message queues on this node.
 pub fn queues(node: &Node) -> Vec<QueueView> {
-    node.message_queues().into_iter().map(|queue| view(node, queue)).collect()
+    node.message_queues().into_iter().map(|queue| queue_view(node, queue)).collect()
 }
 
-fn view(node: &Node, queue: Queue) -> QueueView {
+fn queue_view(node: &Node, queue: Queue) -> QueueView {
     let (way, next, contact) = match queue.way {
         Way::Here => (WayView::Here, None, None),
         Way::To(next) => (WayView::Node, Some(next), None),
-        Way::Contact(next, begins) => (WayView::Contact, Some(next), Some(begins)),
-        // Its station finds out who subscribes.
+        Way::Contact(next, starts_at) => (WayView::Contact, Some(next), Some(starts_at)),
+        // The ground station determines the subscribers.
         _ if queue.workload.is_none() && node.is_scheduled(node.id()) => (WayView::Contact, None, None),
         _ => (WayView::Nowhere, None, None),
     };
@@ -36,6 +36,6 @@ fn view(node: &Node, queue: Queue) -> QueueView {
         topics: queue.topics.into_iter().collect(),
         way,
         next: next.map(|id| NodeRef { id, name: node.name(id) }),
-        contact_ms: contact.map(|begins| begins.0),
+        contact_ms: contact.map(|starts_at| starts_at.0),
     }
 }

@@ -1,14 +1,15 @@
-//! From what the core computes of places, orbits and passes to what the API says of them.
+//! Converts the ground station sites, orbits and passes that the core computes into API views.
 
 use crate::clock::MeshClock;
 use crate::inbox::ActorHandle;
 use orbweave_api::sky::{LinkView, Sky};
 use orbweave_core::{Node, sky};
 
-/// Of links that the answering node does not have itself, each node shows so many, the shortest.
+/// Number of links shown for each node, the shortest first, in addition to the responding node's own links.
 const LINKS_SHOWN: usize = 4;
 
-/// The sky as it is now. It takes tenths of a second in a large fleet, so that it is computed beside the node.
+/// Returns the current sites, orbits and passes. The computation takes tenths of a second in a large fleet,
+/// so it runs outside the node's task.
 pub async fn sky(actor: &ActorHandle, clock: &MeshClock) -> Sky {
     let now = clock.corrected_wall();
     let plans = actor.ask(Node::link_plans).await.unwrap_or_default();
@@ -16,7 +17,7 @@ pub async fn sky(actor: &ActorHandle, clock: &MeshClock) -> Sky {
     Sky::of(now, computed.unwrap_or_default())
 }
 
-/// How far nodes are from one another.
+/// Returns the round-trip times between nodes.
 pub fn links(node: &Node) -> Vec<LinkView> {
     node.round_trips(LINKS_SHOWN).into_iter().map(LinkView::of).collect()
 }

@@ -1,32 +1,36 @@
-//! What workloads may use of the world outside the mesh: as nodes announce it, and for people.
+//! External resources that workloads may use: the node labels that advertise them, and their API views.
 
 use orbweave_api::uses::{ContainerView, FileView, StoreView, UsesView};
 use orbweave_core::Node;
 use orbweave_model::uses::{ContainerUse, Destination, HAS_FILES, HAS_FOLDER, HAS_SHARED_STORES, PROVIDES};
 use orbweave_model::{Label, Labels, WorkloadName, limit};
 
-/// The labels of this node, and those by which others know that it provides, whether guests have files there, and which
-/// folders it has.
-pub fn announced<'f>(labels: &Labels, has_files: bool, folders: impl Iterator<Item = &'f String>) -> Labels {
-    let room = limit::LABELS_MAX.saturating_sub(labels.len());
+/// Returns this node's labels plus the internal labels that advertise its support for providers, guest files,
+/// named directories and shared stores.
+pub fn advertised_labels<'f>(
+    labels: &Labels,
+    has_files: bool,
+    dirs: impl Iterator<Item = &'f String>,
+) -> Labels {
+    let free_slots = limit::LABELS_MAX.saturating_sub(labels.len());
     let provides = std::iter::once(PROVIDES.to_owned()).chain(has_files.then(|| HAS_FILES.to_owned()));
-    let provides = provides.chain(folders.map(|name| format!("{HAS_FOLDER}{name}")));
-    let provides = provides.chain([HAS_SHARED_STORES.to_owned()]).take(room);
+    let provides = provides.chain(dirs.map(|name| format!("{HAS_FOLDER}{name}")));
+    let provides = provides.chain([HAS_SHARED_STORES.to_owned()]).take(free_slots);
     labels.iter().map(label).chain(provides.map(|key| label((&key, "1")))).collect()
 }
 
-/// The labels that somebody gave a node.
-pub fn shown(labels: &Labels) -> Labels {
-    let is_given =
+/// Returns the labels that the operator set, without the internal ones.
+pub fn user_labels(labels: &Labels) -> Labels {
+    let is_user_label =
         |key: &str| ![PROVIDES, HAS_FILES, HAS_SHARED_STORES].contains(&key) && !key.starts_with(HAS_FOLDER);
-    labels.iter().filter(|(key, _)| is_given(key)).map(label).collect()
+    labels.iter().filter(|(key, _)| is_user_label(key)).map(label).collect()
 }
 
 fn label((key, value): (&str, &str)) -> Label {
     Label { key: key.to_owned(), value: value.to_owned() }
 }
 
-/// What a workload may use; none where its manifest names nothing.
+/// Returns the resources that a workload may use, or `None` if its manifest declares none.
 pub fn view(node: &Node, workload: &WorkloadName) -> Option<UsesView> {
     let uses = node.uses_of(workload).filter(|uses| !uses.is_empty())?;
     let texts = |destinations: &[Destination]| destinations.iter().map(ToString::to_string).collect();

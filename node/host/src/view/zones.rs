@@ -1,10 +1,10 @@
-//! From what the node reports of zones to what the API says of them.
+//! Converts the node's zone reports into API views.
 
 use orbweave_api::types::{NodeRef, ZoneState, ZoneView};
 use orbweave_core::{Node, zone};
 use orbweave_model::NodeId;
 
-/// Every zone, the node's own first.
+/// Returns a view of every zone, starting with the local zone.
 pub fn zones(node: &Node) -> Vec<ZoneView> {
     node.zones().into_iter().map(|report| view(node, report)).collect()
 }
@@ -18,14 +18,14 @@ fn view(node: &Node, report: zone::ZoneReport) -> ZoneView {
             zone::ZoneState::Split => ZoneState::Split,
             zone::ZoneState::Lost => ZoneState::Lost,
         },
-        leaders: named(node, &report.leaders),
-        gateways: named(node, &report.gateways),
+        leaders: node_refs(node, &report.leaders),
+        gateways: node_refs(node, &report.gateways),
         members: report.members,
         replicas: report.replicas,
         running: report.running,
     }
 }
 
-fn named(node: &Node, ids: &[NodeId]) -> Vec<NodeRef> {
+fn node_refs(node: &Node, ids: &[NodeId]) -> Vec<NodeRef> {
     ids.iter().map(|&id| NodeRef { id, name: node.name(id) }).collect()
 }

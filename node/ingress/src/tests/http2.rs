@@ -1,8 +1,8 @@
-//! Many requests on one connection, by a client of HTTP/2 that knows whom it asks.
+//! Tests of multiplexed requests from an HTTP/2 client with prior knowledge.
 
-use super::world::{ANSWERS, DEADLINE, FakeNode, Manner, world};
-use super::{listening, until};
-use crate::http2::{CALLED_OFF_MAX, STREAMS_MAX, Streams};
+use super::fake_mesh::{Behavior, DEADLINE, FakeNode, RESPONDS, new_mesh};
+use super::{start_listener, wait_until};
+use crate::http2::{CANCELLED_MAX, STREAMS_MAX, StreamExecutor};
 use bytes::Bytes;
 use http::{Method, Request, StatusCode};
 use http_body_util::{BodyExt, Full};
@@ -13,23 +13,23 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use std::time::Duration;
 use tokio::net::TcpStream;
 
-/// A node that runs the service itself, and a client of it with so much room for one answer.
+/// Starts a node that runs the service locally, and connects a client with the given stream window size.
 async fn client(
-    manner: Manner,
+    behavior: Behavior,
     stall_time_max: Duration,
     window: u32,
 ) -> (FakeNode, SendRequest<Full<Bytes>>) {
-    let from = world(false, &[]);
-    from.world.set(0, manner);
-    from.world.route(false, &[0]);
-    let socket = TcpStream::connect(listening(&from, stall_time_max).await).await.unwrap();
+    let ingress = new_mesh(false, &[]);
+    ingress.mesh.set_behavior(0, behavior);
+    ingress.mesh.set_routes(false, &[0]);
+    let socket = TcpStream::connect(start_listener(&ingress, stall_time_max).await).await.unwrap();
     let (sender, connection) = http2::Builder::new(TokioExecutor::new())
         .initial_stream_window_size(window)
         .handshake(TokioIo::new(socket))
         .await
         .unwrap();
     tokio::spawn(connection);
-    (from, sender)
+    (ingress, sender)
 }
 
 fn post(body: impl Into<Bytes>) -> Request<Full<Bytes>> {
@@ -39,66 +39,66 @@ fn post(body: impl Into<Bytes>) -> Request<Full<Bytes>> {
 const WINDOW: u32 = 64 * 1024;
 
 #[tokio::test]
-async fn requests_on_one_connection_are_answered_side_by_side() {
-    let (from, sender) = client(Manner::Answers(Duration::from_millis(50)), DEADLINE, WINDOW).await;
-    let asking = (0..STREAMS_MAX).map(|i| {
+async fn requests_on_one_connection_are_served_concurrently() {
+    let (ingress, sender) = client(Behavior::Responds(Duration::from_millis(50)), DEADLINE, WINDOW).await;
+    let requests = (0..STREAMS_MAX).map(|i| {
         let mut sender = sender.clone();
         async move {
             sender.ready().await.unwrap();
-            let answer = sender.send_request(post(format!("{i}"))).await.unwrap();
-            assert_eq!(answer.status(), StatusCode::OK);
-            let body = answer.into_body().collect().await.unwrap().to_bytes();
+            let response = sender.send_request(post(format!("{i}"))).await.unwrap();
+            assert_eq!(response.status(), StatusCode::OK);
+            let body = response.into_body().collect().await.unwrap().to_bytes();
             assert_eq!(body, format!("POST http://hello.mesh/x {i}"));
         }
     });
-    futures::future::join_all(asking).await;
-    assert_eq!(from.world.asked.lock().unwrap().len(), STREAMS_MAX as usize);
+    futures::future::join_all(requests).await;
+    assert_eq!(ingress.mesh.handled_by.lock().unwrap().len(), STREAMS_MAX as usize);
 }
 
 #[tokio::test]
-async fn an_answer_that_its_client_leaves_lying_ends_and_the_others_go_on() {
-    let (from, mut sender) = client(ANSWERS, Duration::from_millis(200), WINDOW).await;
-    let free = from.traffic.requests.available_permits();
-    let lying = sender.send_request(post(vec![b'x'; 1024 * 1024])).await.unwrap();
-    assert_eq!(lying.status(), StatusCode::OK);
-    until(|| from.traffic.requests.available_permits() == free).await;
-    assert!(lying.into_body().collect().await.is_err(), "it does not look whole");
-    let whole = sender.send_request(post(vec![b'x'; 1024 * 1024])).await.unwrap();
-    assert!(whole.into_body().collect().await.unwrap().to_bytes().len() > 1024 * 1024);
+async fn an_unread_response_is_aborted_without_affecting_other_streams() {
+    let (ingress, mut sender) = client(RESPONDS, Duration::from_millis(200), WINDOW).await;
+    let free = ingress.traffic.request_permits.available_permits();
+    let unread = sender.send_request(post(vec![b'x'; 1024 * 1024])).await.unwrap();
+    assert_eq!(unread.status(), StatusCode::OK);
+    wait_until(|| ingress.traffic.request_permits.available_permits() == free).await;
+    assert!(unread.into_body().collect().await.is_err(), "an aborted body must not appear complete");
+    let complete = sender.send_request(post(vec![b'x'; 1024 * 1024])).await.unwrap();
+    assert!(complete.into_body().collect().await.unwrap().to_bytes().len() > 1024 * 1024);
 }
 
 #[tokio::test]
-async fn a_client_that_calls_off_one_request_after_the_other_loses_its_connection() {
-    let (from, mut sender) = client(Manner::Answers(DEADLINE), DEADLINE, WINDOW).await;
-    let free = from.traffic.requests.available_permits();
-    for begun in 1..=CALLED_OFF_MAX as usize + 1 {
+async fn a_client_that_repeatedly_cancels_requests_is_disconnected() {
+    let (ingress, mut sender) = client(Behavior::Responds(DEADLINE), DEADLINE, WINDOW).await;
+    let free = ingress.traffic.request_permits.available_permits();
+    for started in 1..=CANCELLED_MAX as usize + 1 {
         sender.ready().await.unwrap();
-        let asking = tokio::spawn(sender.send_request(post("")));
-        until(|| from.world.asked.lock().unwrap().len() == begun).await;
-        asking.abort();
-        until(|| from.traffic.requests.available_permits() == free).await;
+        let request_task = tokio::spawn(sender.send_request(post("")));
+        wait_until(|| ingress.mesh.handled_by.lock().unwrap().len() == started).await;
+        request_task.abort();
+        wait_until(|| ingress.traffic.request_permits.available_permits() == free).await;
     }
-    until(|| sender.is_closed()).await;
+    wait_until(|| sender.is_closed()).await;
 }
 
 #[tokio::test]
-async fn a_web_socket_over_http_2_is_refused_in_words() {
-    let (_from, mut sender) = client(ANSWERS, DEADLINE, WINDOW).await;
-    // The first answer comes after the node's settings, which allow the question.
+async fn a_web_socket_over_http_2_is_rejected_with_an_explanation() {
+    let (_from, mut sender) = client(RESPONDS, DEADLINE, WINDOW).await;
+    // The first response follows the server's SETTINGS frame, which enables extended CONNECT.
     let first = sender.send_request(post("")).await.unwrap();
     assert_eq!(first.status(), StatusCode::OK);
     let mut tunnel = post("");
     *tunnel.method_mut() = Method::CONNECT;
     tunnel.extensions_mut().insert(Protocol::from_static("websocket"));
-    let answer = sender.send_request(tunnel).await.unwrap();
-    assert_eq!(answer.status(), StatusCode::NOT_IMPLEMENTED);
-    let said = answer.into_body().collect().await.unwrap().to_bytes();
-    assert!(said.starts_with(b"websocket is not served here"), "{said:?}");
+    let response = sender.send_request(tunnel).await.unwrap();
+    assert_eq!(response.status(), StatusCode::NOT_IMPLEMENTED);
+    let message = response.into_body().collect().await.unwrap().to_bytes();
+    assert!(message.starts_with(b"websocket is not served here"), "{message:?}");
 }
 
 #[tokio::test]
-async fn headers_beyond_the_limit_are_refused_and_the_connection_stays() {
-    let (_from, mut sender) = client(ANSWERS, DEADLINE, WINDOW).await;
+async fn headers_over_the_limit_are_rejected_and_the_connection_stays_open() {
+    let (_from, mut sender) = client(RESPONDS, DEADLINE, WINDOW).await;
     let mut long = post("");
     long.headers_mut().insert("x-long", "x".repeat(70_000).parse().unwrap());
     let mut many = post("");
@@ -107,19 +107,19 @@ async fn headers_beyond_the_limit_are_refused_and_the_connection_stays() {
             .insert(format!("x-{i}").parse::<http::HeaderName>().unwrap(), "1".parse().unwrap());
     }
     for request in [long, many] {
-        let answer = sender.send_request(request).await.unwrap();
-        assert_eq!(answer.status(), StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE);
+        let response = sender.send_request(request).await.unwrap();
+        assert_eq!(response.status(), StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE);
     }
     assert_eq!(sender.send_request(post("")).await.unwrap().status(), StatusCode::OK);
 }
 
 #[tokio::test]
-async fn a_connection_is_idle_when_no_request_has_been_under_way_for_a_while() {
-    let streams = Streams::new(DEADLINE);
+async fn a_connection_is_idle_after_a_period_without_requests_in_flight() {
+    let streams = StreamExecutor::new(DEADLINE);
     let (end, ended) = tokio::sync::oneshot::channel::<()>();
     streams.execute(ended);
     let short = Duration::from_millis(20);
-    assert!(tokio::time::timeout(10 * short, streams.idle(short)).await.is_err(), "a request is under way");
+    assert!(tokio::time::timeout(10 * short, streams.idle(short)).await.is_err(), "a request is in flight");
     end.send(()).unwrap();
     tokio::time::timeout(DEADLINE, streams.idle(short)).await.unwrap();
 }

@@ -1,8 +1,8 @@
-//! Core modules become components: the adapter of their snapshot of WASI is put around them. The same
-//! module always gives the same bytes, so that what was signed of it stays as it is. Another
-//! version of the adapter gives others, and so another release.
+//! Converts a core module to a component by wrapping it in the adapter for its WASI snapshot. The output is
+//! deterministic, so existing signatures stay valid. A different adapter version produces different bytes,
+//! and therefore a different release.
 
-use super::module::{Kind, Module, PREVIEW_0, PREVIEW_1};
+use super::module::{Module, ModuleKind, PREVIEW_0, PREVIEW_1};
 use super::wrap::Adapter;
 use super::{empty_io, preview0, relocate};
 use crate::exit_status;
@@ -12,43 +12,46 @@ use wasi_preview1_component_adapter_provider::{
 };
 use wit_component::ComponentEncoder;
 
-/// What a core module became.
+/// The result of adapting a core module.
 pub struct Adapted {
-    /// The component.
+    /// The component's binary.
     pub component: Vec<u8>,
-    /// What the module was, in words.
-    pub was: &'static str,
+    /// A description of the original module, for messages.
+    pub module_description: &'static str,
 }
 
-/// Makes a component of a core module, or says why it cannot become one.
+/// Converts a core module to a component, or fails with the reason why it cannot be converted.
 pub fn adapt(bytes: &[u8]) -> Result<Adapted, Failure> {
     let module = Module::read(bytes)
-        .map_err(|e| Failure::new(format!("this WebAssembly is broken: {e}")).fix("build it again"))?;
+        .map_err(|e| Failure::new(format!("invalid WebAssembly: {e}")).fix("build it again"))?;
     let kind = module.kind()?;
     let component = encode(bytes, &module, kind).map_err(|why| {
-        Failure::new(format!("this core module cannot become a component: {why}"))
-            .fix("build it as one: `cargo build --release --target wasm32-wasip2`, or as your toolchain names WASI 0.2")
+        Failure::new(format!("cannot convert this core module to a component: {why}")).fix(
+            "build it as a component: `cargo build --release --target wasm32-wasip2`, or with your \
+                 toolchain's WASI 0.2 target",
+        )
     })?;
-    let was = match kind {
-        Kind::Program => "a program for WASI preview 1",
-        Kind::Library => "a core module with its component type",
+    let module_description = match kind {
+        ModuleKind::Program => "a program for WASI preview 1",
+        ModuleKind::Library => "a core module with its component type",
     };
-    Ok(Adapted { component, was })
+    Ok(Adapted { component, module_description })
 }
 
-fn encode(bytes: &[u8], module: &Module, kind: Kind) -> Result<Vec<u8>, String> {
-    // Where nothing of WASI is denied, the one for HTTP alone would only take the environment away.
+fn encode(bytes: &[u8], module: &Module, kind: ModuleKind) -> Result<Vec<u8>, String> {
+    // The HTTP-only proxy adapter is not used: no WASI interface is denied, so it would only remove access to
+    // the environment.
     let adapter = match kind {
-        Kind::Program => COMMAND,
-        Kind::Library => REACTOR,
+        ModuleKind::Program => COMMAND,
+        ModuleKind::Library => REACTOR,
     };
     let adapter = exit_status::adapter(adapter)?;
     let name = if module.imports.iter().any(|(from, _)| from == PREVIEW_0) { PREVIEW_0 } else { PREVIEW_1 };
     let adapter =
-        wrapped(&adapter, name).map_err(|e| format!("the adapter of {name} cannot be made: {e}"))?;
+        patch_adapter(&adapter, name).map_err(|e| format!("cannot build the adapter for {name}: {e}"))?;
     let relocated = if module.has_component_type { None } else { relocate::program(bytes) };
     let bytes = relocated.as_deref().unwrap_or(bytes);
-    // The encoder asserts what toolchains keep to; a file from anywhere need not.
+    // The encoder panics on modules that break toolchain conventions, which an arbitrary file may do.
     let encoded = std::panic::catch_unwind(|| {
         let encoder = ComponentEncoder::default().validate(true).module(bytes);
         encoder
@@ -56,11 +59,11 @@ fn encode(bytes: &[u8], module: &Module, kind: Kind) -> Result<Vec<u8>, String> 
             .and_then(|mut encoder| encoder.encode())
             .map_err(|e| format!("{e:#}"))
     });
-    encoded.unwrap_or_else(|_| Err("its parts do not fit together".to_owned()))
+    encoded.unwrap_or_else(|_| Err("the module is internally inconsistent".to_owned()))
 }
 
-/// The adapter with what it lacks for modules that import WASI by this name.
-fn wrapped(adapter: &[u8], name: &str) -> Result<Vec<u8>, wasm_encoder::reencode::Error> {
+/// Adds the compatibility wrappers that the adapter needs for modules that import WASI as `name`.
+fn patch_adapter(adapter: &[u8], name: &str) -> Result<Vec<u8>, wasm_encoder::reencode::Error> {
     let mut adapter = Adapter::read(adapter)?;
     empty_io::wrap(&mut adapter);
     if name == PREVIEW_0 {

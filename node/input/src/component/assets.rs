@@ -1,4 +1,4 @@
-//! Files that travel with a component, as `uses.files` of its manifest names them.
+//! Bundles the files listed in a manifest's `uses.files` with its component.
 
 use super::Component;
 use crate::manifest::FileSource;
@@ -12,72 +12,74 @@ use std::fmt::Display;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-/// How deep folders nest.
+/// Maximum nesting depth of directories.
 const DEPTH_MAX: usize = 32;
-const ELSEWHERE: &str = "leave some out, or keep them in a container of objects (`uses.blobstore`)";
+const TOO_LARGE_FIX: &str = "remove some files, or store them in an object container (`uses.blobstore`)";
 
-/// Files by their paths without the first slash: how long each is and where; none for an empty folder.
+/// The size and source path of each file, keyed by its guest path without the leading slash. `None` marks an
+/// empty directory.
 #[derive(Default)]
-struct Files(BTreeMap<String, Option<(u64, PathBuf)>>);
+struct AssetFiles(BTreeMap<String, Option<(u64, PathBuf)>>);
 
 impl Component {
-    /// The same with the files that guests shall find, of which the paths are relative to `folder`. What cannot travel
-    /// is refused before any of it is read.
+    /// Bundles the given files with the component. Source paths are relative to `base_dir`. All limits are
+    /// checked before any file is read.
     pub fn with_files(
         mut self,
         files: &BTreeMap<String, FileSource>,
-        folder: &Path,
+        base_dir: &Path,
     ) -> Result<Self, Failure> {
-        let (mut all, mut named) = (Files::default(), Vec::new());
-        // In this order: the folder before what is put into it.
+        let (mut all, mut guest_paths) = (AssetFiles::default(), Vec::new());
+        // The map's order adds a directory before any entries placed inside it.
         for (path, source) in files {
             if let FileSource::Asset(from) = source {
-                all.add(path.trim_start_matches('/'), &folder.join(from), 0)?;
-                named.push(path.as_str());
+                all.add(path.trim_start_matches('/'), &base_dir.join(from), 0)?;
+                guest_paths.push(path.as_str());
             }
         }
-        if named.is_empty() {
+        if guest_paths.is_empty() {
             return Ok(self);
         }
         let bytes = all.check(files)?;
         let count = all.0.len();
-        let packed = pack_files(&self.bytes, all.read()?).map_err(|e| Failure::new(e).fix(ELSEWHERE))?;
+        let packed = pack_files(&self.bytes, all.read()?).map_err(|e| Failure::new(e).fix(TOO_LARGE_FIX))?;
         self.bytes = packed.into();
         let (count, bytes) =
             (if count == 1 { "1 file".into() } else { format!("{count} files") }, words::bytes(bytes));
-        self.notes.push(format!("{count} with {bytes} travel with the component, for {}", named.join(", ")));
+        self.notes
+            .push(format!("bundled {count} ({bytes}) with the component, for {}", guest_paths.join(", ")));
         Ok(self)
     }
 }
 
-impl Files {
-    /// Adds a file, or a folder with all that is in it.
+impl AssetFiles {
+    /// Adds a file, or a directory recursively.
     fn add(&mut self, path: &str, from: &Path, depth: usize) -> Result<(), Failure> {
-        let failed =
-            |why: &dyn Display| Failure::new(format!("`uses.files` names {}, and {why}", from.display()));
-        let unreadable = |e: io::Error| unreadable(from, &e);
-        // A link counts as what it leads to.
-        let about = fs::metadata(from).map_err(unreadable)?;
-        if about.is_file() && path.is_empty() {
-            return Err(
-                failed(&"it is a file, while `/` is a folder").fix("name the file too, as in `/app.toml`")
-            );
+        let failed = |why: &dyn Display| {
+            Failure::new(format!("cannot bundle {} from `uses.files`: {why}", from.display()))
+        };
+        let unreadable = |e: io::Error| read_failure(from, &e);
+        // Follow symbolic links.
+        let metadata = fs::metadata(from).map_err(unreadable)?;
+        if metadata.is_file() && path.is_empty() {
+            return Err(failed(&"it is a file, but `/` is a directory")
+                .fix("include the file name, as in `/app.toml`"));
         }
-        if about.is_file() {
-            return self.insert(path, Some((about.len(), from.to_owned())));
+        if metadata.is_file() {
+            return self.insert(path, Some((metadata.len(), from.to_owned())));
         }
-        if !about.is_dir() {
-            return Err(failed(&"it is neither a file nor a folder").fix("leave it out"));
+        if !metadata.is_dir() {
+            return Err(failed(&"it is neither a file nor a directory").fix("leave it out"));
         }
         if depth == DEPTH_MAX {
-            let fix = "see whether a link in it leads back to a folder around it";
-            return Err(failed(&format!("folders nest deeper than {DEPTH_MAX} there")).fix(fix));
+            let fix = "check whether a symbolic link in it points to a parent directory";
+            return Err(failed(&format!("directories are nested more than {DEPTH_MAX} levels deep")).fix(fix));
         }
         let mut is_empty = true;
         for entry in fs::read_dir(from).map_err(unreadable)? {
             let name = entry.map_err(unreadable)?.file_name();
             let name = name.to_str().ok_or_else(|| {
-                failed(&format!("{name:?} in it is no text in UTF-8")).fix("give it another name")
+                failed(&format!("the file name {name:?} is not valid UTF-8")).fix("rename the file")
             })?;
             let inner = if path.is_empty() { name.to_owned() } else { format!("{path}/{name}") };
             self.add(&inner, &from.join(name), depth + 1)?;
@@ -86,69 +88,80 @@ impl Files {
         if is_empty && !path.is_empty() { self.insert(path, None) } else { Ok(()) }
     }
 
-    /// What is named by itself takes the place of what a folder has there.
+    /// Inserts one entry. An explicitly listed file replaces a directory's file with the same path.
     fn insert(&mut self, path: &str, file: Option<(u64, PathBuf)>) -> Result<(), Failure> {
         let root = format!("/{path}");
         if !is_guest_path(&root) {
-            return Err(Failure::new(format!("`uses.files` leads to {root:?}, which guests cannot open"))
-                .fix("give it a shorter name, of printable characters"));
+            return Err(Failure::new(format!(
+                "`uses.files` results in the path {root:?}, which guests cannot open"
+            ))
+            .fix("use a shorter name with only printable characters"));
         }
         self.0.insert(path.to_owned(), file);
         let max = limit::ASSETS_MAX;
         if self.0.len() <= max {
             return Ok(());
         }
-        let why = format!("`uses.files` names more than the {max} files that may travel with a component");
-        Err(Failure::new(why).fix(ELSEWHERE))
+        let why = format!("`uses.files` exceeds the limit of {max} files bundled with a component");
+        Err(Failure::new(why).fix(TOO_LARGE_FIX))
     }
 
-    /// How many bytes they have, if they can travel and fit the folders that they begin in.
-    fn check(&self, named: &BTreeMap<String, FileSource>) -> Result<u64, Failure> {
+    /// Returns the total size of the files. Fails if paths conflict, or if the files exceed the component
+    /// size limit or the scratch directories that they are copied into.
+    fn check(&self, sources: &BTreeMap<String, FileSource>) -> Result<u64, Failure> {
         let (mut bytes, mut copied, mut scratch) = (0_u64, 0_u64, 0_u64);
-        let folders = named.iter().filter_map(|(path, source)| match source {
+        let scratch_dirs = sources.iter().filter_map(|(path, source)| match source {
             FileSource::Scratch(size) => Some((path, size.0)),
             FileSource::Asset(_) => None,
         });
-        let folders: Vec<_> = folders.collect();
-        folders.iter().for_each(|(_, size)| scratch = scratch.saturating_add(*size));
+        let scratch_dirs: Vec<_> = scratch_dirs.collect();
+        scratch_dirs.iter().for_each(|(_, size)| scratch = scratch.saturating_add(*size));
         for (path, file) in &self.0 {
             let len = file.as_ref().map_or(0, |(len, _)| *len);
             bytes = bytes.saturating_add(len);
-            if folders.iter().any(|(folder, _)| lies_in(&format!("/{path}"), folder)) {
+            if scratch_dirs.iter().any(|(dir, _)| lies_in(&format!("/{path}"), dir)) {
                 copied = copied.saturating_add(len);
             }
-            let mut around = path.match_indices('/').map(|(at, _)| &path[..at]);
-            if let Some(file) = around.find(|around| matches!(self.0.get(*around), Some(Some(_)))) {
-                return Err(Failure::new(format!("`uses.files` has a file at /{file}, and /{path} in it"))
-                    .fix("leave one of them out"));
+            let mut parent = path.match_indices('/').map(|(at, _)| &path[..at]);
+            if let Some(file) = parent.find(|parent| matches!(self.0.get(*parent), Some(Some(_)))) {
+                return Err(Failure::new(format!(
+                    "`uses.files` has a file at /{file}, but /{path} needs it to be a directory"
+                ))
+                .fix("leave one of them out"));
             }
         }
         let max = COMPONENT_BYTES_MAX;
         if bytes > max {
             let (bytes, max) = (words::bytes(bytes), words::bytes(max));
-            let why = format!("`uses.files` names {bytes}, and a component may have {max} with its files");
-            return Err(Failure::new(why).fix(ELSEWHERE));
+            let why = format!(
+                "the files in `uses.files` total {bytes}, but a component with its files is limited to \
+                 {max}"
+            );
+            return Err(Failure::new(why).fix(TOO_LARGE_FIX));
         }
         if copied > scratch {
             let (copied, scratch) = (words::bytes(copied), words::bytes(scratch));
-            let why = format!("`uses.files` puts {copied} of files into scratch folders that hold {scratch}");
-            return Err(Failure::new(why).fix("make the folders larger, or have the files elsewhere"));
+            let why =
+                format!("`uses.files` puts {copied} of files into scratch directories that hold {scratch}");
+            return Err(
+                Failure::new(why).fix("make the scratch directories larger, or put the files elsewhere")
+            );
         }
         Ok(bytes)
     }
 
     fn read(self) -> Result<BTreeMap<String, Option<Vec<u8>>>, Failure> {
         let read = |(path, file): (String, Option<(u64, PathBuf)>)| {
-            let bytes = file.map(|(_, from)| fs::read(&from).map_err(|e| unreadable(&from, &e)));
+            let bytes = file.map(|(_, from)| fs::read(&from).map_err(|e| read_failure(&from, &e)));
             Ok((path, bytes.transpose()?))
         };
         self.0.into_iter().map(read).collect()
     }
 }
 
-fn unreadable(path: &Path, error: &io::Error) -> Failure {
-    Failure::new(format!("`uses.files` names {}, which cannot be read: {error}", path.display()))
-        .fix("correct the path, which is relative to the manifest, or see who may read it")
+fn read_failure(path: &Path, error: &io::Error) -> Failure {
+    Failure::new(format!("cannot read {} from `uses.files`: {error}", path.display()))
+        .fix("correct the path, which is relative to the manifest, or check its permissions")
 }
 
 #[cfg(test)]
@@ -157,13 +170,13 @@ mod tests {
     use crate::manifest::quantity::Memory;
     use std::os::unix::fs::symlink;
 
-    fn files(files: &[(&str, &Path)]) -> Result<Files, Failure> {
-        let mut all = Files::default();
+    fn files(files: &[(&str, &Path)]) -> Result<AssetFiles, Failure> {
+        let mut all = AssetFiles::default();
         files.iter().try_for_each(|(path, from)| all.add(path, from, 0)).map(|()| all)
     }
 
     #[test]
-    fn a_folder_is_taken_with_all_that_is_in_it_and_links_as_what_they_lead_to() {
+    fn directories_are_added_recursively_and_symlinks_are_followed() {
         let temp = tempfile::tempdir().unwrap();
         let root = temp.path();
         fs::create_dir_all(root.join("site/css/empty")).unwrap();
@@ -178,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_travel_is_refused_with_what_to_do() {
+    fn files_that_cannot_be_bundled_are_rejected_with_a_fix() {
         let temp = tempfile::tempdir().unwrap();
         let root = temp.path();
         let scratch = FileSource::Scratch(Memory(1 << 20));
@@ -191,15 +204,16 @@ mod tests {
         let large = root.join("large");
         let set_len = |len| fs::File::create(&large).unwrap().set_len(len).unwrap();
         set_len(COMPONENT_BYTES_MAX);
-        let said = refused("a", root);
-        assert!(said.contains("may have 256.0 MiB") && said.contains("uses.blobstore"), "{said}");
-        assert!(refused("", &large).contains("`/` is a folder"));
+        let error = refused("a", root);
+        assert!(error.contains("is limited to 256.0 MiB") && error.contains("uses.blobstore"), "{error}");
+        assert!(refused("", &large).contains("`/` is a directory"));
         set_len(2 << 20);
         assert!(
-            refused("data/seed", &large).contains("2.0 MiB of files into scratch folders that hold 1.0 MiB")
+            refused("data/seed", &large)
+                .contains("2.0 MiB of files into scratch directories that hold 1.0 MiB")
         );
-        assert!(refused("b/c", &large).contains("has a file at /b, and /b/c in it"));
+        assert!(refused("b/c", &large).contains("has a file at /b, but /b/c needs it to be a directory"));
         symlink(root, root.join("back")).unwrap();
-        assert!(refused("a", root).contains("a link in it leads back"));
+        assert!(refused("a", root).contains("points to a parent directory"));
     }
 }

@@ -1,24 +1,26 @@
-//! The adapter of preview 1 lets a read or a write of no bytes succeed before it looks at the descriptor. Programs
-//! use such calls to ask whether one is open, so each gets a wrapper that looks.
+//! Adds descriptor checks to zero-length reads and writes. The preview 1 adapter lets them succeed without
+//! checking the descriptor, but programs use them to test whether a descriptor is open.
 
 use super::wrap::Adapter;
 use wasm_encoder::{BlockType, Function, MemArg, ValType};
 
-/// The functions, and how many parameters each has: the descriptor first, and last where the count of bytes goes.
-const TRANSFERS: [(&str, u32); 4] = [("fd_read", 4), ("fd_write", 4), ("fd_pread", 5), ("fd_pwrite", 5)];
-/// WASI 0.2 has no rights, so this changes nothing. It tells an open descriptor from others, and needs no memory.
+/// The I/O functions and their parameter counts. The first parameter is the descriptor, and the last points
+/// to the resulting byte count.
+const IO_FUNCTIONS: [(&str, u32); 4] = [("fd_read", 4), ("fd_write", 4), ("fd_pread", 5), ("fd_pwrite", 5)];
+/// The function used to test whether a descriptor is open. It needs no memory and has no effect, because WASI
+/// 0.2 has no rights.
 const PROBE: &str = "fd_fdstat_set_rights";
 const ERRNO_BADF: i32 = 8;
 
-/// Makes a transfer of no bytes fail where its descriptor is not open.
+/// Makes zero-length reads and writes fail if their descriptor is not open.
 pub fn wrap(adapter: &mut Adapter) {
     let Some(probe) = adapter.function(PROBE) else { return };
-    for (name, params) in TRANSFERS {
-        adapter.wrap(name, |original| checked(original, params, probe));
+    for (name, params) in IO_FUNCTIONS {
+        adapter.wrap(name, |original| checking_wrapper(original, params, probe));
     }
 }
 
-fn checked(original: u32, params: u32, probe: u32) -> Function {
+fn checking_wrapper(original: u32, params: u32, probe: u32) -> Function {
     let (descriptor, count, errno) = (0, params - 1, params);
     let mut function = Function::new([(1, ValType::I32)]);
     let mut code = function.instructions();

@@ -1,4 +1,4 @@
-//! Whether a component can do what its manifest wants of it.
+//! Checks that a component is compatible with its manifest.
 
 use super::Component;
 use super::interfaces::Interfaces;
@@ -9,11 +9,13 @@ use orbweave_model::Selector;
 use orbweave_wasm::Lacking;
 use std::path::Path;
 
-/// The interfaces by which components publish.
-const PUBLISHERS: [&str; 2] = ["wasmcloud:messaging/consumer", "orbweave:mesh/messages"];
+/// The interfaces through which components publish messages.
+const PUBLISH_INTERFACES: [&str; 2] = ["wasmcloud:messaging/consumer", "orbweave:mesh/messages"];
 
-/// Refuses what could not run, be reached or be called as the manifest says. What is exclusive
-/// already stays so: the mesh says that better than the data which it would lack.
+/// Fails if the component could not run, be reached or be called as the manifest specifies.
+///
+/// A workload that is already exclusive (`is_exclusive`) is checked as exclusive. The mesh's error for
+/// changing that is clearer than an error about a missing store.
 pub fn check(
     component: &Component,
     file: &ManifestFile,
@@ -23,27 +25,32 @@ pub fn check(
     let (spec, interfaces) = (&file.manifest.spec, &component.interfaces);
     let (manifest, path) = (manifest.display(), file.component());
     let path = path.display();
-    let asks_for_http = match spec {
+    let http_field = match spec {
         spec if spec.route.is_some() => Some("spec.route"),
         spec => spec.health.as_ref().map(|_| "spec.health"),
     };
-    if let Some(field) = asks_for_http
+    if let Some(field) = http_field
         && let Some((why, fix)) = interfaces.unroutable()
     {
-        return Err(Failure::new(format!("{manifest}: {field} names {path}, but {why}")).fix(fix));
+        return Err(Failure::new(format!("{manifest}: {field} is set for {path}, but {why}")).fix(fix));
     }
     if interfaces.is_command() && interfaces.exports.len() == 1 {
         return Err(Failure::new(format!(
-            "{manifest}: spec.component names {path}, which runs to its end and answers nobody"
+            "{manifest}: spec.component names {path}, which is a command that runs to completion and \
+             handles no requests"
         ))
         .fix(format!("run it with `orbweave job run {path}`")));
     }
     if let Some(link) = spec.links.first().filter(|_| spec.partition.is_fenced()) {
         let other = &link.workload;
         return Err(Failure::new(format!(
-            "{manifest}: spec.partition is exclusive, and {other}, which spec.links names, cannot check whether a replica that calls it still may"
+            "{manifest}: spec.partition is exclusive, but {other} in spec.links cannot check whether a \
+             calling replica still holds its lease"
         ))
-        .fix("say `unfenced: true` if that is good enough, or keep in wasi:keyvalue what must not be done twice"));
+        .fix(
+            "set `unfenced: true` if that is acceptable, or use wasi:keyvalue to record operations that \
+             must not happen twice",
+        ));
     }
     let mut links = spec.links.iter().map(|link| link.import.0.as_str());
     if let Some(import) = links.find(|import| !interfaces.imports(import)) {
@@ -61,41 +68,44 @@ pub fn check(
         .map_err(|failure| failure.about(format!("{manifest}: spec.component names {path}")))?;
     if exclusive && spec.uses.keyvalue.contains_key("default") {
         return Err(Failure::new(format!(
-            "{manifest}: spec.uses.keyvalue names the store `default`, and exclusive work has data of its own there"
+            "{manifest}: spec.uses.keyvalue names the store `default`, which is reserved for an exclusive \
+             workload's own data"
         ))
         .fix("leave `default` out, or give the store another name"));
     }
     idle_uses(interfaces, &spec.uses)
         .and_then(|()| conditions(&spec.uses, &spec.placement.requires).map(drop))
         .map_err(|failure| failure.about(format!("{manifest}: spec.uses, and {path}")))?;
-    match idle_topics(interfaces, &spec.messages) {
+    match unusable_topics(interfaces, &spec.messages) {
         None => Ok(()),
-        Some((field, lacks, fix)) => {
-            Err(Failure::new(format!("{manifest}: spec.messages.{field} names topics, but {path} {lacks}"))
+        Some((field, problem, fix)) => {
+            Err(Failure::new(format!("{manifest}: spec.messages.{field} names topics, but {path} {problem}"))
                 .fix(fix))
         }
     }
 }
 
-/// What imports lack that this grants.
+/// Returns the capabilities that `uses` grants, expressed as the unmet requirements that they satisfy.
 pub fn granted(uses: &Uses) -> Vec<Lacking> {
     let granted = [
         (uses.config.is_empty() && uses.secrets.is_empty(), Lacking::Config),
         (uses.keyvalue.is_empty(), Lacking::Data),
         (uses.blobstore.is_empty(), Lacking::Containers),
     ];
-    granted.into_iter().filter(|(is_empty, _)| !is_empty).map(|(_, lacks)| lacks).collect()
+    granted.into_iter().filter(|(is_empty, _)| !is_empty).map(|(_, capability)| capability).collect()
 }
 
-/// Conditions on a node's labels with the one that `uses` adds, or what to do where they are too many.
+/// Returns the label selector `requires` extended with the condition that `uses` implies. Fails if that makes
+/// too many conditions.
 pub fn conditions(uses: &Uses, requires: &Selector) -> Result<Selector, Failure> {
     uses.requires(requires).map_err(|error| {
-        Failure::new(format!("`uses` needs a condition more in `requires`: {error}"))
-            .fix("leave one out, or put several into one label")
+        Failure::new(format!("`uses` needs one more condition in `requires`: {error}"))
+            .fix("remove a condition, or combine several into one label")
     })
 }
 
-/// Refuses what a manifest grants to a component that has no use for it: one of the two is not what was meant.
+/// Fails if the manifest grants a resource that the component cannot use, which indicates a mistake in one of
+/// them.
 pub fn idle_uses(interfaces: &Interfaces, uses: &Uses) -> Result<(), Failure> {
     for (name, secret) in &uses.secrets {
         if uses.config.contains_key(name) {
@@ -105,7 +115,7 @@ pub fn idle_uses(interfaces: &Interfaces, uses: &Uses) -> Result<(), Failure> {
         }
         if let Some(host) = secret.hosts.first().filter(|_| uses.http.is_empty()) {
             return Err(Failure::new(format!(
-                "the secret {name} is for requests, and `uses.http` allows none"
+                "the secret {name} is for outgoing HTTP requests, but `uses.http` allows no hosts"
             ))
             .fix(format!("add `http: [\"{host}\"]`")));
         }
@@ -119,32 +129,37 @@ pub fn idle_uses(interfaces: &Interfaces, uses: &Uses) -> Result<(), Failure> {
         ("blobstore", uses.blobstore.is_empty(), &["wasi:blobstore/blobstore"]),
         ("files", uses.files.is_empty(), &["wasi:filesystem/preopens"]),
     ];
-    let is_idle = |(_, is_empty, imports): &&(&str, bool, &[&str])| {
+    let is_unused = |(_, is_empty, imports): &&(&str, bool, &[&str])| {
         !is_empty && !imports.iter().any(|import| interfaces.imports(import))
     };
-    match granted.iter().find(is_idle) {
+    match granted.iter().find(is_unused) {
         None => Ok(()),
         Some((field, _, imports)) => Err(Failure::new(format!(
-            "`uses.{field}` is for a component that imports {}, which it does not",
+            "`uses.{field}` is set, but the component does not import {}",
             imports[0]
         ))
-        .fix("leave that out, or build a component that uses it")),
+        .fix("remove that field, or build a component that uses it")),
     }
 }
 
-/// Topics that a component has no use for: the field, why, and what to do.
-fn idle_topics(interfaces: &Interfaces, messages: &Messages) -> Option<(&'static str, String, &'static str)> {
-    let gets = interfaces.exports.iter().any(|export| orbweave_wasm::is_message_handler(export));
-    if !messages.subscribe.is_empty() && !gets {
+/// Finds topics that the component cannot use. Returns the manifest field, the reason and a suggested fix.
+fn unusable_topics(
+    interfaces: &Interfaces,
+    messages: &Messages,
+) -> Option<(&'static str, String, &'static str)> {
+    let has_handler = interfaces.exports.iter().any(|export| orbweave_wasm::is_message_handler(export));
+    if !messages.subscribe.is_empty() && !has_handler {
         let exports =
             if interfaces.exports.is_empty() { "nothing".to_owned() } else { interfaces.exports.join(", ") };
-        let lacks = format!("gets no messages: it exports no wasmcloud:messaging/handler, but {exports}");
-        return Some(("subscribe", lacks, "leave that out, or build a component that handles messages"));
+        let problem = format!(
+            "cannot receive messages: it does not export wasmcloud:messaging/handler; it exports {exports}"
+        );
+        return Some(("subscribe", problem, "remove that field, or build a component that handles messages"));
     }
-    let publishes = PUBLISHERS.iter().any(|interface| interfaces.imports(interface));
+    let publishes = PUBLISH_INTERFACES.iter().any(|interface| interfaces.imports(interface));
     (!messages.publish.is_empty() && !publishes).then(|| {
-        let lacks = format!("publishes none: it imports no {}", PUBLISHERS[0]);
-        ("publish", lacks, "leave that out, or build a component that publishes")
+        let problem = format!("cannot publish: it does not import {}", PUBLISH_INTERFACES[0]);
+        ("publish", problem, "remove that field, or build a component that publishes")
     })
 }
 
@@ -154,7 +169,7 @@ mod tests {
     use crate::manifest::parse_yaml;
 
     #[test]
-    fn what_is_granted_to_a_component_that_does_not_import_it_is_refused() {
+    fn a_grant_that_the_component_does_not_import_is_rejected() {
         let interfaces = |import: &str| Interfaces { imports: vec![import.to_owned()], exports: Vec::new() };
         let uses = |text: &str| parse_yaml::<Uses>(text).unwrap();
         let http = uses("http: [a.example]");
@@ -162,7 +177,8 @@ mod tests {
         assert!(idle_uses(&interfaces("wasi:http/client@0.3.0"), &http).is_ok());
         let error = idle_uses(&interfaces("wasi:http/types@0.2.0"), &http).unwrap_err().to_string();
         assert!(
-            error.contains("`uses.http` is for a component that imports wasi:http/outgoing-handler"),
+            error
+                .contains("`uses.http` is set, but the component does not import wasi:http/outgoing-handler"),
             "{error}"
         );
         let both = uses("{ config: { a: b }, keyvalue: { s: memory } }");
@@ -170,21 +186,27 @@ mod tests {
     }
 
     #[test]
-    fn topics_are_refused_for_which_a_component_has_no_use() {
+    fn topics_that_the_component_cannot_use_are_rejected() {
         let interfaces = |import: &str, export: &str| Interfaces {
             imports: vec![import.to_owned()],
             exports: vec![export.to_owned()],
         };
         let refused = |interfaces: &Interfaces, messages: &str| {
-            idle_topics(interfaces, &parse_yaml(messages).unwrap()).map(|(field, why, _)| (field, why))
+            unusable_topics(interfaces, &parse_yaml(messages).unwrap()).map(|(field, why, _)| (field, why))
         };
         let both = interfaces("wasmcloud:messaging/consumer@0.3.0", "wasmcloud:messaging/handler@0.2.0");
         assert_eq!(refused(&both, "{ publish: [a], subscribe: [b] }"), None);
         let neither = interfaces("wasi:io/poll@0.2.0", "wasi:http/incoming-handler@0.2.0");
         assert_eq!(refused(&neither, "{}"), None);
         let (field, why) = refused(&neither, "subscribe: [b]").unwrap();
-        assert!(field == "subscribe" && why.ends_with("but wasi:http/incoming-handler@0.2.0"), "{why}");
+        assert!(
+            field == "subscribe" && why.ends_with("it exports wasi:http/incoming-handler@0.2.0"),
+            "{why}"
+        );
         let (field, why) = refused(&neither, "publish: [a]").unwrap();
-        assert!(field == "publish" && why.ends_with("it imports no wasmcloud:messaging/consumer"), "{why}");
+        assert!(
+            field == "publish" && why.ends_with("it does not import wasmcloud:messaging/consumer"),
+            "{why}"
+        );
     }
 }

@@ -1,80 +1,83 @@
-//! What a component imports and exports: for its release statement, and for a clear
-//! word when the file is something else. Nothing is trusted because of it.
+//! Reads a component's imports and exports, for its release statement and for clear errors when a file is not
+//! a component. No trust decision depends on the result.
 
 use wasmparser::{Encoding, Parser, Payload};
 
 /// The interfaces of a component, by name.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Interfaces {
-    /// What it needs of its host.
+    /// The names of the imported interfaces.
     pub imports: Vec<String>,
-    /// What it offers.
+    /// The names of the exported interfaces.
     pub exports: Vec<String>,
 }
 
-/// The exports by which a component answers HTTP requests, for an error message.
+/// The exports through which a component handles HTTP requests, for error messages.
 const HTTP_HANDLERS: &str = "wasi:http/incoming-handler@0.2.x or wasi:http/handler@0.3.x";
 
-/// How every module and component begins.
+/// The magic bytes at the start of every module and component.
 const MAGIC: &[u8] = b"\0asm";
 
 impl Interfaces {
-    /// Whether it runs to its end, as a job does.
+    /// Returns whether the component is a command that runs to completion, like a job.
     pub fn is_command(&self) -> bool {
         self.exports.iter().any(|export| orbweave_wasm::is_program(export))
     }
 
-    /// Whether it imports this interface; without a version, in any.
+    /// Returns whether the component imports `interface`. A name without a version matches any version.
     pub fn imports(&self, interface: &str) -> bool {
-        let is = |import: &String| import == interface || import.split('@').next() == Some(interface);
-        self.imports.iter().any(is)
+        let is_match = |import: &String| import == interface || import.split('@').next() == Some(interface);
+        self.imports.iter().any(is_match)
     }
 
-    /// What it imports beside WASI: no node has it, another workload may.
+    /// Returns the non-WASI imports, which another workload may provide.
     pub fn of_others(&self) -> impl Iterator<Item = &str> {
         self.imports.iter().map(String::as_str).filter(|import| !import.starts_with("wasi:"))
     }
 
-    /// What it imports beside WASI, for an error message.
+    /// Formats the non-WASI imports for an error message.
     pub fn imports_in_words(&self) -> String {
-        let own: Vec<&str> = self.of_others().collect();
-        if own.is_empty() { "nothing but WASI".to_owned() } else { own.join(", ") }
+        let non_wasi: Vec<&str> = self.of_others().collect();
+        if non_wasi.is_empty() { "nothing but WASI".to_owned() } else { non_wasi.join(", ") }
     }
 
-    /// What speaks against a route to this component, with what to do, if anything does.
+    /// Returns the reason and a suggested fix if the component cannot serve an HTTP route.
     pub fn unroutable(&self) -> Option<(String, &'static str)> {
         if self.exports.iter().any(|export| orbweave_wasm::is_http_handler(export)) {
             return None;
         }
         let exports = if self.exports.is_empty() { "nothing".to_owned() } else { self.exports.join(", ") };
-        let why = format!("it cannot answer HTTP requests: it exports no {HTTP_HANDLERS}, but {exports}");
+        let why = format!(
+            "it cannot handle HTTP requests: it does not export {HTTP_HANDLERS}; it exports {exports}"
+        );
         if self.is_command() && self.exports.len() == 1 {
             return Some((
                 why,
-                "it runs to its end: run it with `orbweave job run`, or build a component that handles HTTP",
+                "it runs to completion: run it with `orbweave job run`, or build a component that handles \
+                 HTTP",
             ));
         }
-        Some((why, "leave that out and use `orbweave call`, or build a component that handles HTTP"))
+        Some((why, "remove that field and use `orbweave call`, or build a component that handles HTTP"))
     }
 }
 
-/// Why a file is no component.
+/// The reason why a file is not a valid component.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum InterfacesError {
-    /// Something else.
-    #[error("this is not WebAssembly; name the component that the build made, a .wasm file")]
+    /// The file is not WebAssembly.
+    #[error("this is not WebAssembly; specify the .wasm file that the build produced")]
     Foreign,
-    /// WebAssembly, but broken.
-    #[error("this WebAssembly is broken: {0}")]
+    /// The file is malformed WebAssembly.
+    #[error("invalid WebAssembly: {0}")]
     Malformed(String),
-    /// A core module.
+    /// The file is a core module.
     #[error(
         "this is a core module, not a component; build it for wasm32-wasip2, or use `wasm-tools component new`"
     )]
     CoreModule,
 }
 
-/// Reads the names at the outermost level of a component.
+/// Reads the names of a component's top-level imports and exports.
 pub fn of(bytes: &[u8]) -> Result<Interfaces, InterfacesError> {
     if !bytes.starts_with(MAGIC) {
         return Err(InterfacesError::Foreign);
@@ -105,7 +108,7 @@ pub fn of(bytes: &[u8]) -> Result<Interfaces, InterfacesError> {
     Ok(interfaces)
 }
 
-/// The custom sections at the outermost level of a component, as far as it can be read.
+/// Returns a component's top-level custom sections, stopping at the first parse error.
 pub fn custom_sections(bytes: &[u8]) -> Vec<(&str, &[u8])> {
     let (mut sections, mut depth) = (Vec::new(), 0_usize);
     for payload in Parser::new(0).parse_all(bytes).map_while(Result::ok) {
@@ -124,7 +127,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_no_component_is_told_apart() {
+    fn components_are_distinguished_from_other_files() {
         assert_eq!(of(b"\0asm\x01\0\0\0"), Err(InterfacesError::CoreModule));
         assert_eq!(of(b"\0asm\x0d\0\x01\0"), Ok(Interfaces::default()));
         assert_eq!(of(b"<html>"), Err(InterfacesError::Foreign));
@@ -132,13 +135,13 @@ mod tests {
     }
 
     #[test]
-    fn a_component_that_is_cut_off_is_refused() {
-        // An export section that promises more than there is.
+    fn a_truncated_component_is_rejected() {
+        // An export section whose declared length exceeds the input.
         assert!(matches!(of(b"\0asm\x0d\0\x01\0\x0b\x7f"), Err(InterfacesError::Malformed(_))));
     }
 
     #[test]
-    fn a_program_with_a_route_is_sent_to_job_run() {
+    fn the_fix_for_a_command_with_a_route_suggests_job_run() {
         let fix = |export: &str| {
             Interfaces { imports: Vec::new(), exports: vec![export.to_owned()] }.unroutable().unwrap().1
         };

@@ -1,11 +1,10 @@
-//! What people bring becomes a component: a file or an image in a registry is read, and adapted where
-//! it is a core module for WASI preview 1. What cannot run is refused before anything is signed, sent
-//! or compiled, in words that name the fix.
+//! Loads a component from a file or a registry image, adapting core modules built for WASI preview 1. Input
+//! that cannot run is rejected with a suggested fix before anything is signed, sent or compiled.
 //!
-//! [`source`] tells a path from a reference, [`registry`] reads and pushes images, [`module`] tells what
-//! a core module is, [`adapt`] makes a component of it, [`assets`] puts files behind it, and
-//! [`interfaces`] reads what a component imports and exports; [`fit`] compares that with what a
-//! manifest wants, and [`unmet`] with what nodes answer.
+//! [`source`] distinguishes paths from image references, and [`registry`] pulls and pushes images. [`module`]
+//! classifies a core module, [`adapt`] converts it to a component, and [`assets`] appends files to a
+//! component. [`interfaces`] reads a component's imports and exports, which [`fit`] checks against the
+//! manifest and [`unmet`] against the interfaces that nodes provide.
 
 mod adapt;
 mod assets;
@@ -32,22 +31,22 @@ use registry::PlainHttp;
 use source::Source;
 use std::path::Path;
 
-/// A component as it is signed and run.
+/// A component that is ready to be signed and run.
 #[derive(Debug, Clone)]
 pub struct Component {
-    /// Its bytes.
+    /// The component's binary.
     pub bytes: Bytes,
-    /// What it imports and exports.
+    /// The component's imports and exports.
     pub interfaces: Interfaces,
-    /// What the file or the image is called, without folder, registry, version or extension.
+    /// The name of the file or image, without directory, registry, version or extension.
     pub name: String,
-    /// What was done with what was given, a line each.
+    /// Notes for the user on how the input was processed, one line each.
     notes: Vec<String>,
 }
 
 impl Component {
-    /// Reads what `given` names, and makes a component of it.
-    pub async fn read(given: &Path, plain: &PlainHttp) -> Result<Self, Failure> {
+    /// Loads the file or image that `given` names, and adapts it if it is a core module.
+    pub async fn read(given: &Path, plain_http: &PlainHttp) -> Result<Self, Failure> {
         let mut notes = Vec::new();
         let (given, name, bytes) = match Source::of(given)? {
             Source::File(path) => {
@@ -55,9 +54,9 @@ impl Component {
                 (path.display().to_string(), stem.unwrap_or_default(), file::read(&path)?)
             }
             Source::Registry(reference) => {
-                let pulled = registry::pull(&reference, plain).await?;
+                let pulled = registry::pull(&reference, plain_http).await?;
                 if reference.digest.is_none() {
-                    notes.push(format!("{reference} is {}", pulled.digest));
+                    notes.push(format!("{reference} resolved to {}", pulled.digest));
                 }
                 (reference.to_string(), reference.name().to_owned(), pulled.bytes)
             }
@@ -66,18 +65,21 @@ impl Component {
             Ok(interfaces) => (bytes, interfaces),
             Err(InterfacesError::CoreModule) => {
                 let adapted = adapt::adapt(&bytes).map_err(|failure| failure.about(&given))?;
-                notes.push(format!("{given} is {}: adapted, so that it runs as a component", adapted.was));
+                notes.push(format!(
+                    "{given} is {}: adapted to run as a component",
+                    adapted.module_description
+                ));
                 let interfaces = interfaces::of(&adapted.component);
                 let interfaces = interfaces.map_err(|e| Failure::new(e).about(&given))?;
                 (adapted.component.into(), interfaces)
             }
-            Err(InterfacesError::Foreign) => return Err(file::foreign(&bytes).about(&given)),
-            Err(error) => return Err(Failure::new(error).fix("build it anew").about(&given)),
+            Err(InterfacesError::Foreign) => return Err(file::not_wasm_failure(&bytes).about(&given)),
+            Err(error) => return Err(Failure::new(error).fix("rebuild it").about(&given)),
         };
         Ok(Self { bytes, interfaces, name, notes })
     }
 
-    /// Tells a person what became of what was given.
+    /// Prints the notes on how the input was processed.
     pub fn tell(&self) {
         self.notes.iter().for_each(|note| words::note(note));
     }

@@ -1,46 +1,46 @@
-//! What a core module was made for, told by its imports and exports: not every one can become a
+//! Classifies a core module by its imports and exports, to determine whether it can be converted to a
 //! component.
 
 use orbweave_failure::Failure;
 use std::collections::BTreeSet;
 use wasmparser::{Parser, Payload};
 
-/// The modules that functions of WASI preview 1 are imported from, the older one last.
+/// The import module name of WASI preview 1.
 pub const PREVIEW_1: &str = "wasi_snapshot_preview1";
-/// What preview 1 was called before.
+/// The import module name of the WASI snapshot before preview 1.
 pub const PREVIEW_0: &str = "wasi_unstable";
-/// How the names of custom sections begin that hold the type of the component: `wasm-tools component embed` adds
-/// nothing to it, `wit-bindgen` the name of the world.
+/// Name prefix of the custom sections that contain the component type. `wasm-tools component embed` uses the
+/// prefix alone, and `wit-bindgen` appends the name of the world.
 const COMPONENT_TYPE: &str = "component-type";
-/// The export with which a program begins.
+/// The export that is a command's entry point.
 const START: &str = "_start";
-/// Imports that an error names.
-const NAMED_MAX: usize = 5;
+/// Maximum number of imports listed in an error.
+const LISTED_IMPORTS_MAX: usize = 5;
 
-/// What a core module can become.
+/// The kind of component that a core module can be converted to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Kind {
+pub enum ModuleKind {
     /// A command, which has a `main`.
     Program,
-    /// What is called, by the component type that the module carries.
+    /// A library, which is called through the component type embedded in the module.
     Library,
 }
 
-/// What is read of a core module.
+/// The imports, exports and metadata of a core module.
 #[derive(Debug, Default)]
 pub struct Module {
-    /// What it imports, as module and name.
+    /// The imports, as pairs of module and name.
     pub imports: BTreeSet<(String, String)>,
     exports: BTreeSet<String>,
-    /// Whether it carries the type of a component.
+    /// Whether the module embeds a component type.
     pub has_component_type: bool,
 }
 
-/// Whether an import, by module and name, is a toolchain's own.
-type IsOwn = fn(&str, &str) -> bool;
+/// A predicate on an import's module and name that recognizes a toolchain.
+type ImportMatcher = fn(&str, &str) -> bool;
 
-/// Toolchains whose modules run beside JavaScript alone, how their imports tell them, and what to do.
-const FOREIGN: &[(&str, IsOwn, &str)] = &[
+/// Toolchains whose modules require a JavaScript host: name, import matcher and suggested fix.
+const JAVASCRIPT_TOOLCHAINS: &[(&str, ImportMatcher, &str)] = &[
     (
         "wasm-bindgen",
         |module, _| module == "wbg" || module.starts_with("__wbindgen") || module.ends_with("_bg.js"),
@@ -55,11 +55,11 @@ const FOREIGN: &[(&str, IsOwn, &str)] = &[
         "Emscripten",
         |module, name| {
             let is_runtime = name.contains("emscripten") || name.starts_with("__syscall_");
-            // Optimised, its names are single letters.
+            // Optimized builds minify the names to single letters.
             (module == "env" && (is_runtime || name.starts_with("invoke_")))
                 || (module == "a" && name.len() <= 2)
         },
-        "build it for WASI, with the clang of wasi-sdk: `clang --target=wasm32-wasip1 main.c -o main.wasm`",
+        "build it for WASI with wasi-sdk's clang: `clang --target=wasm32-wasip1 main.c -o main.wasm`",
     ),
 ];
 
@@ -89,42 +89,47 @@ impl Module {
         Ok(module)
     }
 
-    /// What it can become; or why nothing, and what to do.
-    pub fn kind(&self) -> Result<Kind, Failure> {
-        if let Some((tool, _, fix)) = FOREIGN.iter().find(|(_, is_theirs, _)| self.any(is_theirs)) {
+    /// Returns the kind of component that the module can be converted to, or an error with a suggested fix.
+    pub fn kind(&self) -> Result<ModuleKind, Failure> {
+        if let Some((tool, _, fix)) =
+            JAVASCRIPT_TOOLCHAINS.iter().find(|(_, matcher, _)| self.has_import(matcher))
+        {
             return Err(Failure::new(format!(
-                "this is a core module that {tool} made to run beside JavaScript, which no node has"
+                "this core module was built by {tool} and needs a JavaScript host, which nodes do not \
+                 provide"
             ))
             .fix(fix));
         }
         if self.has_component_type {
-            return Ok(if self.exports.contains(START) { Kind::Program } else { Kind::Library });
+            return Ok(if self.exports.contains(START) { ModuleKind::Program } else { ModuleKind::Library });
         }
-        let foreign: Vec<String> = self
+        let unsupported: Vec<String> = self
             .imports
             .iter()
             .filter(|(module, _)| module != PREVIEW_1 && module != PREVIEW_0)
             .map(|(module, name)| format!("{module}.{name}"))
             .collect();
-        if !foreign.is_empty() {
-            let more = foreign.len().saturating_sub(NAMED_MAX);
-            let named = foreign[..foreign.len().min(NAMED_MAX)].join(", ");
+        if !unsupported.is_empty() {
+            let more = unsupported.len().saturating_sub(LISTED_IMPORTS_MAX);
+            let listed = unsupported[..unsupported.len().min(LISTED_IMPORTS_MAX)].join(", ");
             let more = if more == 0 { String::new() } else { format!(" and {more} more") };
             return Err(Failure::new(format!(
-                "this is a core module, not a component, and imports what no node has: {named}{more}"
+                "this is a core module, not a component, and has imports that nodes do not provide: \
+                 {listed}{more}"
             ))
             .fix("build it for WASI without these, or as a component: `cargo build --release --target wasm32-wasip2`"));
         }
         if self.exports.contains(START) {
-            return Ok(Kind::Program);
+            return Ok(ModuleKind::Program);
         }
         Err(Failure::new(
-            "this is a core module, not a component: it has no `main` to run and no type by which it could be called",
+            "this is a core module, not a component: it has neither a `main` to run nor an embedded \
+             component type",
         )
         .fix("give it a `main`, or build it as a component: `cargo build --release --target wasm32-wasip2`"))
     }
 
-    fn any(&self, is_theirs: impl Fn(&str, &str) -> bool) -> bool {
-        self.imports.iter().any(|(module, name)| is_theirs(module, name))
+    fn has_import(&self, matcher: impl Fn(&str, &str) -> bool) -> bool {
+        self.imports.iter().any(|(module, name)| matcher(module, name))
     }
 }

@@ -1,8 +1,9 @@
-//! Gives the adapter of preview 1 memory that its program cannot see.
+//! Gives the preview 1 adapter a region of memory that the program cannot see.
 //!
-//! The adapter keeps its stack and state in the program's memory. Some allocators, such as AssemblyScript's, take
-//! everything up to `memory.size` for their heap and overwrite both. So the program is moved up by three pages: each
-//! address that it uses gets that offset, and [shims](shims) translate the pointers that it passes to WASI.
+//! The adapter keeps its stack and state in the program's memory. Some allocators, such as AssemblyScript's,
+//! use everything up to `memory.size` for their heap and overwrite both. The program is therefore moved up by
+//! three pages: that offset is added to every address that it uses, and [shims](shims) translate the pointers
+//! that it passes to WASI.
 
 mod shims;
 
@@ -14,38 +15,39 @@ use wasm_encoder::{
 use wasmparser::{DataKind, Operator, Parser, Payload, TypeRef};
 
 const PAGE_BYTES: i32 = 1 << 16;
-/// One for the shims, and two for the adapter.
-const PAGES: i32 = 3;
-const OFFSET: i32 = PAGES * PAGE_BYTES;
-/// All that 32 bits address.
+/// Number of reserved pages: one for the shims and two for the adapter.
+const RESERVED_PAGES: i32 = 3;
+const OFFSET: i32 = RESERVED_PAGES * PAGE_BYTES;
+/// Number of pages in a 32-bit address space.
 const PAGES_MAX: u64 = 1 << 16;
-/// The export from which the adapter gets its memory.
+/// The export that the adapter calls to allocate its memory.
 const ALLOCATOR: &str = "cabi_realloc_adapter";
 
-/// The relocated program, which must import functions of WASI alone. None where it has an allocator for the adapter, or
-/// a layout that no toolchain makes.
+/// Relocates a program, which must import only WASI functions. Returns `None` if the program already exports
+/// an allocator for the adapter, or has a layout that no toolchain produces.
 pub fn program(bytes: &[u8]) -> Option<Vec<u8>> {
     let mut module = wasm_encoder::Module::new();
     Relocator::read(bytes)?.parse_core_module(&mut module, Parser::new(0), bytes).ok()?;
     Some(module.finish())
 }
 
-/// The shims follow the program's functions in the order of its imports, and the allocator comes last.
+/// Rewrites a module to relocate its memory. The shims are appended after the program's functions in import
+/// order, followed by the allocator.
 #[derive(Default)]
 struct Relocator {
-    /// How many parameters each type has.
-    params: Vec<u32>,
+    /// The number of parameters of each type.
+    param_counts: Vec<u32>,
     /// The name and the type of each imported function.
     imports: Vec<(String, u32)>,
-    /// The type of each function of its own.
+    /// The type of each function that the module defines.
     functions: Vec<u32>,
 }
 
 /// The module cannot be relocated.
 #[derive(Debug)]
-struct Unusual;
+struct UnsupportedLayout;
 
-type Result<T = ()> = std::result::Result<T, Error<Unusual>>;
+type Result<T = ()> = std::result::Result<T, Error<UnsupportedLayout>>;
 
 impl Relocator {
     fn read(bytes: &[u8]) -> Option<Self> {
@@ -54,7 +56,7 @@ impl Relocator {
             match payload.ok()? {
                 Payload::TypeSection(section) => {
                     for ty in section.into_iter_err_on_gc_types() {
-                        module.params.push(ty.ok()?.params().len() as u32);
+                        module.param_counts.push(ty.ok()?.params().len() as u32);
                     }
                 }
                 Payload::ImportSection(section) => {
@@ -78,24 +80,26 @@ impl Relocator {
                 _ => {}
             }
         }
-        // Shims learn from the sizes how many pointers to translate.
+        // The shims get the number of pointers to translate from the `*_sizes_get` calls.
         let imports = |name: String| module.imports.iter().any(|(import, _)| *import == name);
-        let asks_sizes = |of| !imports(format!("{of}_get")) || imports(format!("{of}_sizes_get"));
-        (asks_sizes("args") && asks_sizes("environ") && memories == 1 && !module.functions.is_empty())
+        let imports_sizes =
+            |prefix| !imports(format!("{prefix}_get")) || imports(format!("{prefix}_sizes_get"));
+        (imports_sizes("args") && imports_sizes("environ") && memories == 1 && !module.functions.is_empty())
             .then_some(module)
     }
 
-    fn first_shim(&self) -> u32 {
+    fn first_shim_index(&self) -> u32 {
         (self.imports.len() + self.functions.len()) as u32
     }
 
-    fn params_of(&self, ty: u32) -> Result<u32> {
-        self.params.get(ty as usize).copied().ok_or(Error::UserError(Unusual))
+    fn param_count(&self, ty: u32) -> Result<u32> {
+        self.param_counts.get(ty as usize).copied().ok_or(Error::UserError(UnsupportedLayout))
     }
 
-    /// Loads and stores get the offset in `mem_arg`; here are the instructions that have none.
-    fn function(&mut self, ty: u32, body: &wasmparser::FunctionBody<'_>) -> Result<Function> {
-        let (mut locals, mut count) = (Vec::new(), self.params_of(ty)?);
+    /// Rewrites a function body. `mem_arg` adds the offset to loads and stores; this handles the memory
+    /// instructions that have no offset immediate.
+    fn relocate_function(&mut self, ty: u32, body: &wasmparser::FunctionBody<'_>) -> Result<Function> {
+        let (mut locals, mut count) = (Vec::new(), self.param_count(ty)?);
         for local in body.get_locals_reader()? {
             let (more, ty) = local?;
             locals.push((more, self.val_type(ty)?));
@@ -108,12 +112,12 @@ impl Relocator {
             let (operator, mut code) = (operator?, function.instructions());
             match operator {
                 Operator::MemorySize { mem } => {
-                    code.memory_size(mem).i32_const(PAGES).i32_sub();
+                    code.memory_size(mem).i32_const(RESERVED_PAGES).i32_sub();
                     continue;
                 }
                 Operator::MemoryGrow { mem } => {
                     // A failure stays -1.
-                    code.memory_grow(mem).local_tee(second).i32_const(PAGES).i32_sub().i32_const(-1);
+                    code.memory_grow(mem).local_tee(second).i32_const(RESERVED_PAGES).i32_sub().i32_const(-1);
                     code.local_get(second).i32_const(-1).i32_ne().select();
                     continue;
                 }
@@ -133,10 +137,10 @@ impl Relocator {
 }
 
 impl Reencode for Relocator {
-    type Error = Unusual;
+    type Error = UnsupportedLayout;
 
     fn function_index(&mut self, index: u32) -> Result<u32> {
-        Ok(if (index as usize) < self.imports.len() { self.first_shim() + index } else { index })
+        Ok(if (index as usize) < self.imports.len() { self.first_shim_index() + index } else { index })
     }
 
     fn mem_arg(&mut self, arg: wasmparser::MemArg) -> Result<MemArg> {
@@ -146,12 +150,12 @@ impl Reencode for Relocator {
 
     fn memory_type(&mut self, ty: wasmparser::MemoryType) -> Result<MemoryType> {
         if ty.memory64 || ty.page_size_log2.is_some() {
-            return Err(Error::UserError(Unusual));
+            return Err(Error::UserError(UnsupportedLayout));
         }
-        let more = |pages: u64| pages.saturating_add(PAGES as u64).min(PAGES_MAX);
+        let add_reserved = |pages: u64| pages.saturating_add(RESERVED_PAGES as u64).min(PAGES_MAX);
         Ok(MemoryType {
-            minimum: more(ty.initial),
-            maximum: ty.maximum.map(more),
+            minimum: add_reserved(ty.initial),
+            maximum: ty.maximum.map(add_reserved),
             ..utils::memory_type(self, ty)
         })
     }
@@ -162,7 +166,7 @@ impl Reencode for Relocator {
         };
         let mut address = offset_expr.get_operators_reader();
         let (Operator::I32Const { value }, Operator::End) = (address.read()?, address.read()?) else {
-            return Err(Error::UserError(Unusual));
+            return Err(Error::UserError(UnsupportedLayout));
         };
         section.active(
             *memory_index,
@@ -191,7 +195,7 @@ impl Reencode for Relocator {
         for (_, ty) in &self.imports {
             functions.function(*ty);
         }
-        functions.function(self.params.len() as u32);
+        functions.function(self.param_counts.len() as u32);
         Ok(())
     }
 
@@ -201,7 +205,7 @@ impl Reencode for Relocator {
         section: wasmparser::ExportSectionReader<'_>,
     ) -> Result {
         utils::parse_export_section(self, exports, section)?;
-        exports.export(ALLOCATOR, ExportKind::Func, self.first_shim() + self.imports.len() as u32);
+        exports.export(ALLOCATOR, ExportKind::Func, self.first_shim_index() + self.imports.len() as u32);
         Ok(())
     }
 
@@ -211,16 +215,17 @@ impl Reencode for Relocator {
         section: wasmparser::CodeSectionReader<'_>,
     ) -> Result {
         for (ty, body) in self.functions.clone().into_iter().zip(section) {
-            code.function(&self.function(ty, &body?)?);
+            code.function(&self.relocate_function(ty, &body?)?);
         }
         for (index, (name, ty)) in (0..).zip(&self.imports) {
-            code.function(&shims::around(name, index, self.params_of(*ty)?));
+            code.function(&shims::build_shim(name, index, self.param_count(*ty)?));
         }
         code.function(&shims::allocator());
         Ok(())
     }
 
-    /// Names still hold. Debug information and hints would point to other instructions.
+    /// Copies a custom section. Names stay valid, but debug information and code hints would point to the
+    /// wrong instructions and are dropped.
     fn parse_custom_section(
         &mut self,
         module: &mut wasm_encoder::Module,

@@ -1,17 +1,17 @@
-//! Core modules of all kinds: what becomes a component, and what each other one is told.
+//! Tests which core modules can be adapted into components, and the errors reported for the others.
 
 use super::adapt::adapt;
 use super::unmet::{self, Role};
 use super::{Component, interfaces};
 use std::path::PathBuf;
 
-fn guest(name: &str) -> Vec<u8> {
+fn read_guest(name: &str) -> Vec<u8> {
     let dist = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../components/dist");
     std::fs::read(dist.join(format!("{name}.wasm"))).unwrap()
 }
 
-/// A core module that imports functions without parameters, and exports the first of them.
-fn importing(imports: &[(&str, &str)], export: &str) -> Vec<u8> {
+/// Builds a core module that imports parameterless functions and exports the first one as `export`.
+fn module_with_imports(imports: &[(&str, &str)], export: &str) -> Vec<u8> {
     use wasm_encoder::{EntityType, ExportKind, ExportSection, ImportSection, Module, TypeSection};
     let (mut types, mut section, mut exports) =
         (TypeSection::new(), ImportSection::new(), ExportSection::new());
@@ -26,9 +26,9 @@ fn importing(imports: &[(&str, &str)], export: &str) -> Vec<u8> {
 }
 
 #[test]
-fn the_same_program_becomes_the_same_component() {
+fn adapting_a_module_is_deterministic() {
     for name in ["word-count", "unstable-snapshot"] {
-        let module = guest(name);
+        let module = read_guest(name);
         let component = adapt(&module).unwrap().component;
         assert_eq!(adapt(&module).unwrap().component, component, "{name}");
         let interfaces = interfaces::of(&component).unwrap();
@@ -38,8 +38,8 @@ fn the_same_program_becomes_the_same_component() {
 }
 
 #[test]
-fn a_module_that_cannot_run_is_told_what_made_it_and_what_to_do() {
-    for (imports, what) in [
+fn error_for_an_unsupported_module_names_its_toolchain_and_a_fix() {
+    for (imports, expected) in [
         (&[("wbg", "__wbindgen_throw")][..], "wasm-bindgen"),
         (&[("./app_bg.js", "__wbg_log_1")], "wasm-bindgen"),
         (&[("gojs", "runtime.wasmExit")], "GOOS=wasip1 GOARCH=wasm"),
@@ -50,39 +50,42 @@ fn a_module_that_cannot_run_is_told_what_made_it_and_what_to_do() {
         (&[("wasi", "thread-spawn")], "imports what no node has: wasi.thread-spawn"),
         (&[("wasi_snapshot_preview1", "sock_open")], "sock_open"),
     ] {
-        let said = adapt(&importing(imports, "_start")).map(|adapted| adapted.was).unwrap_err().to_string();
-        assert!(said.contains(what) && said.contains("fix:"), "{imports:?}: {said}");
+        let message = adapt(&module_with_imports(imports, "_start"))
+            .map(|adapted| adapted.module_description)
+            .unwrap_err()
+            .to_string();
+        assert!(message.contains(expected) && message.contains("fix:"), "{imports:?}: {message}");
     }
-    let library = adapt(&importing(&[("wasi_snapshot_preview1", "sched_yield")], "work"));
-    let said = library.map(|adapted| adapted.was).unwrap_err().to_string();
-    assert!(said.contains("no `main` to run and no type"), "{said}");
+    let library = adapt(&module_with_imports(&[("wasi_snapshot_preview1", "sched_yield")], "work"));
+    let message = library.map(|adapted| adapted.module_description).unwrap_err().to_string();
+    assert!(message.contains("no `main` to run and no type"), "{message}");
 }
 
 #[test]
-fn an_import_is_refused_unless_a_link_or_the_class_of_the_work_answers_it() {
-    let said = |name: &str, role| {
-        let bytes = guest(name);
+fn import_is_rejected_unless_a_link_or_the_workload_class_satisfies_it() {
+    let error_for = |name: &str, role| {
+        let bytes = read_guest(name);
         let interfaces = interfaces::of(&bytes).unwrap();
         let component =
             Component { bytes: bytes.into(), interfaces, name: name.to_owned(), notes: Vec::new() };
         unmet::check(&component, role).err().map(|failure| failure.to_string())
     };
     let service = |links, exclusive| Role::Service { links, exclusive };
-    let unlinked = said("welcome", service(&[], false)).unwrap();
+    let unlinked = error_for("welcome", service(&[], false)).unwrap();
     assert!(unlinked.contains("orbweave:examples/greeter") && unlinked.contains("links"), "{unlinked}");
-    assert_eq!(said("welcome", service(&["orbweave:examples/greeter"], false)), None);
-    assert!(said("welcome", Role::Job).unwrap().contains("jobs have neither links nor topics"));
-    let shared = said("counter", service(&[], false)).unwrap();
-    assert_eq!(shared.matches("names no store").count(), 1, "each reason once: {shared}");
-    assert_eq!(said("counter", service(&[], true)), None);
-    assert_eq!(said("hash-input", Role::Job), None);
-    let silent = said("publish-request", service(&[], false)).unwrap();
-    assert!(silent.contains("names no topic: say `messages: { publish: [orders.new] }`"), "{silent}");
+    assert_eq!(error_for("welcome", service(&["orbweave:examples/greeter"], false)), None);
+    assert!(error_for("welcome", Role::Job).unwrap().contains("jobs have neither links nor topics"));
+    let shared = error_for("counter", service(&[], false)).unwrap();
+    assert_eq!(shared.matches("names no store").count(), 1, "each reason is listed once: {shared}");
+    assert_eq!(error_for("counter", service(&[], true)), None);
+    assert_eq!(error_for("hash-input", Role::Job), None);
+    let no_topic = error_for("publish-request", service(&[], false)).unwrap();
+    assert!(no_topic.contains("names no topic: say `messages: { publish: [orders.new] }`"), "{no_topic}");
 }
 
 #[test]
-fn a_damaged_module_is_refused_or_becomes_a_component_that_can_be_read() {
-    let module = guest("unstable-snapshot");
+fn corrupt_module_is_rejected_or_adapts_to_a_readable_component() {
+    let module = read_guest("unstable-snapshot");
     for at in (8..module.len()).step_by(7) {
         for bit in [0, 3, 7] {
             let mut damaged = module.clone();

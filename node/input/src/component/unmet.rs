@@ -1,70 +1,77 @@
-//! What a component imports and nobody would answer: told before anything is signed, sent or compiled.
+//! Detects imports that nothing would satisfy, before a component is signed, uploaded or compiled.
 
 use super::Component;
 use orbweave_failure::Failure;
 use orbweave_wasm::{Lacking, UnmetImport, unmet_imports};
 use std::collections::BTreeMap;
 
-/// Imports of one reason that an error names.
-const NAMED_MAX: usize = 5;
+/// Maximum number of imports that an error lists for each reason.
+const LISTED_IMPORTS_MAX: usize = 5;
 
-/// What a component runs as: that decides who answers its imports.
+/// The kind of workload that a component runs as, which determines the imports available to it.
 #[derive(Debug, Clone, Copy)]
 pub enum Role<'a> {
-    /// A service with links of these imports, which has data if it is exclusive.
+    /// A service. It can import linked interfaces, and has a slot store if it is exclusive.
     Service {
-        /// The imports that are linked, with or without their version.
+        /// The linked imports, with or without their versions.
         links: &'a [&'a str],
-        /// Whether at most one runs.
+        /// Whether the service is exclusive work, so that each replica runs on at most one node.
         exclusive: bool,
     },
-    /// A program of a job.
+    /// A job's program.
     Job,
 }
 
-/// Refuses a component that could not start, each reason once.
+/// Checks that all imports of `component` can be satisfied. The error lists each reason once.
 pub fn check(component: &Component, role: Role<'_>) -> Result<(), Failure> {
     check_granted(component, role, &[])
 }
 
-/// The same where imports that lack these have them.
+/// Like [`check`], but treats the capabilities in `granted` as available.
 pub fn check_granted(component: &Component, role: Role<'_>, granted: &[Lacking]) -> Result<(), Failure> {
     let unmet = unmet_imports(&component.bytes).map_err(Failure::new)?;
-    let is_answered = |import: &UnmetImport| match role {
+    let is_satisfied = |import: &UnmetImport| match role {
         _ if granted.contains(&import.lacks) => true,
         Role::Service { links, exclusive } => import.is_answered(links.iter().copied(), exclusive),
         Role::Job => false,
     };
     let mut reasons = BTreeMap::<String, Vec<&str>>::new();
-    for import in unmet.iter().filter(|import| !is_answered(import)) {
-        reasons.entry(reason(import, role)).or_default().push(&import.name);
+    for import in unmet.iter().filter(|import| !is_satisfied(import)) {
+        reasons.entry(unmet_reason(import, role)).or_default().push(&import.name);
     }
     if reasons.is_empty() {
         return Ok(());
     }
-    let told = reasons.iter().map(|(reason, names)| format!("{} ({reason})", listed(names)));
-    Err(Failure::new(format!("it could not start, for it imports {}", told.collect::<Vec<_>>().join("; "))))
+    let descriptions = reasons.iter().map(|(reason, names)| format!("{} ({reason})", format_names(names)));
+    Err(Failure::new(format!(
+        "the component cannot start because it imports {}",
+        descriptions.collect::<Vec<_>>().join("; ")
+    )))
 }
 
-/// A word where the node that is asked runs another version than this one, by which imports are judged.
-pub fn other_version(of_node: &str) -> Option<String> {
-    let own = env!("CARGO_PKG_VERSION");
-    (of_node != own).then(|| {
-        format!("the node runs orbweave {of_node}, and this is {own}: nodes may answer other interfaces than were compared")
+/// Returns a warning if the node's version differs from this program's version, against which imports are
+/// checked.
+pub fn other_version(node_version: &str) -> Option<String> {
+    let own_version = env!("CARGO_PKG_VERSION");
+    (node_version != own_version).then(|| {
+        format!("the node runs orbweave {node_version}, but this program is {own_version}: imports were checked against this \
+             version, and nodes may provide different interfaces")
     })
 }
 
-/// Why nobody answers an import, and what to do.
-fn reason(import: &UnmetImport, role: Role<'_>) -> String {
+/// Explains why `import` cannot be satisfied, and how to fix it.
+fn unmet_reason(import: &UnmetImport, role: Role<'_>) -> String {
     match (&import.lacks, role) {
         (Lacking::Link | Lacking::Topics, Role::Job) => {
-            "jobs have neither links nor topics: build the program without it, or deploy it as a service".to_owned()
-        }
-        (Lacking::Data, Role::Job) => {
-            "its manifest names no store: say `uses: { keyvalue: { default: memory } }` in one of `kind: Jobs`"
+            "jobs have neither links nor topics: build the program without it, or deploy it as a service"
                 .to_owned()
         }
-        // The import's own text, which names it first.
+        (Lacking::Data, Role::Job) => {
+            "its manifest declares no store: add `uses: { keyvalue: { default: memory } }` to a manifest of \
+             `kind: Jobs`"
+                .to_owned()
+        }
+        // Use the import's own message, without the import name that it starts with.
         _ => {
             let text = import.to_string();
             let reason = text.split_once(" (").map(|(_, reason)| reason.trim_end_matches(')').to_owned());
@@ -73,8 +80,8 @@ fn reason(import: &UnmetImport, role: Role<'_>) -> String {
     }
 }
 
-fn listed(names: &[&str]) -> String {
-    let more = names.len().saturating_sub(NAMED_MAX);
-    let named = names[..names.len().min(NAMED_MAX)].join(", ");
-    if more == 0 { named } else { format!("{named} and {more} more") }
+fn format_names(names: &[&str]) -> String {
+    let more = names.len().saturating_sub(LISTED_IMPORTS_MAX);
+    let listed = names[..names.len().min(LISTED_IMPORTS_MAX)].join(", ");
+    if more == 0 { listed } else { format!("{listed} and {more} more") }
 }

@@ -1,18 +1,18 @@
-//! Puts functions of our own around exports of the adapter of preview 1.
+//! Wraps exports of the WASI preview 1 adapter in generated functions.
 
 use std::collections::BTreeMap;
 use wasm_encoder::reencode::{Error, Reencode, utils};
 use wasm_encoder::{CodeSection, ExportSection, Function, FunctionSection};
 use wasmparser::{ExternalKind, Parser, Payload, TypeRef};
 
-/// The adapter, and the wrappers that it gets.
+/// The WASI preview 1 adapter module, and the wrapper functions to add to it.
 pub struct Adapter<'a> {
     module: &'a [u8],
-    /// The type of each function, the wrappers last.
+    /// The type index of each function. The wrappers come last.
     types: Vec<u32>,
-    /// The function behind each export: its outermost wrapper, where it has one.
+    /// The function index of each export. For a wrapped export, this is the outermost wrapper.
     exports: BTreeMap<&'a str, u32>,
-    /// The type and the body of each wrapper.
+    /// The type index and body of each wrapper.
     wrappers: Vec<(u32, Function)>,
 }
 
@@ -47,12 +47,13 @@ impl<'a> Adapter<'a> {
         Ok(Self { module, types, exports, wrappers: Vec::new() })
     }
 
-    /// The index of an exported function.
+    /// Returns the index of the exported function `name`.
     pub fn function(&self, name: &str) -> Option<u32> {
         self.exports.get(name).copied()
     }
 
-    /// Exports under this name a function of the same type, whose body is made from the index of the former.
+    /// Replaces the export `name` with a wrapper of the same type. `body` builds the wrapper from the index
+    /// of the wrapped function. Does nothing if there is no such export.
     pub fn wrap(&mut self, name: &str, body: impl FnOnce(u32) -> Function) {
         let Some(index) = self.exports.get_mut(name) else { return };
         let ty = self.types[*index as usize];

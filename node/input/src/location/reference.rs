@@ -4,66 +4,67 @@ use std::fmt;
 use std::net::IpAddr;
 use std::str::FromStr;
 
-/// The name of a repository, by the distribution specification.
+/// Maximum length of a repository name, according to the OCI distribution specification.
 const REPOSITORY_BYTES_MAX: usize = 255;
-/// A tag, by the same.
+/// Maximum length of a tag, according to the OCI distribution specification.
 const TAG_BYTES_MAX: usize = 128;
-/// A host name with its port.
+/// Maximum length of a registry's host name and port.
 const REGISTRY_BYTES_MAX: usize = 262;
-/// Hexadecimal digits of a SHA-256 digest.
+/// Number of hexadecimal digits in a SHA-256 digest.
 const DIGEST_DIGITS: usize = 64;
 
-/// The registry that is meant where none is named.
+/// The default registry.
 const DOCKER_HUB: &str = "docker.io";
-/// Other names of the same.
+/// Other host names of Docker Hub.
 const DOCKER_HUB_ALIASES: &[&str] = &["index.docker.io", "registry-1.docker.io", "registry.hub.docker.com"];
-/// How some tools begin a reference. With it no part can be taken for a path.
+/// The scheme that some tools put before a reference. It prevents the reference from being mistaken for a
+/// path.
 pub const IMAGE_SCHEME: &str = "oci://";
-/// The tag that is meant where neither tag nor digest is given.
+/// The tag used when a reference has neither a tag nor a digest.
 const DEFAULT_TAG: &str = "latest";
 
-/// An image in a registry.
+/// A reference to an image in a registry.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Reference {
     /// The registry's host, with its port if one was given.
     pub registry: String,
     /// The name within the registry: `team/app`.
     pub repository: String,
-    /// The tag; with a digest it is for people only.
+    /// The tag. It is only informational if there is also a digest.
     pub tag: Option<String>,
-    /// `sha256:` and 64 hexadecimal digits.
+    /// The digest: `sha256:` followed by 64 hexadecimal digits.
     pub digest: Option<String>,
 }
 
 impl Reference {
-    /// What the registry is asked for: the digest, or else the tag.
+    /// Returns the version to request from the registry: the digest, or else the tag.
     pub fn version(&self) -> &str {
         self.digest.as_deref().or(self.tag.as_deref()).unwrap_or(DEFAULT_TAG)
     }
 
-    /// The same image by its digest, for people to copy.
+    /// Returns a reference to the same repository, pinned to `digest`.
     pub fn at(&self, digest: &str) -> Self {
         Self { tag: None, digest: Some(digest.to_owned()), ..self.clone() }
     }
 
-    /// The last part of the name: `app`.
+    /// Returns the last segment of the repository name, such as `app`.
     pub fn name(&self) -> &str {
         self.repository.rsplit('/').next().unwrap_or(&self.repository)
     }
 
-    /// Whether the registry is on this machine, by a name or an address that cannot mean another.
+    /// Returns whether the registry's host is a loopback address or a `localhost` name.
     pub fn is_on_loopback(&self) -> bool {
         let host = host_of(&self.registry);
         let is_local = host.eq_ignore_ascii_case("localhost") || host.to_lowercase().ends_with(".localhost");
         is_local || host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback())
     }
 
-    /// The host that answers for the registry.
+    /// Returns the host that serves the registry's API.
     pub fn endpoint(&self) -> &str {
         if self.registry == DOCKER_HUB { "registry-1.docker.io" } else { &self.registry }
     }
 
-    /// Under what Docker's configuration knows the registry.
+    /// Returns the registry's key in Docker's credential configuration.
     pub fn credentials_key(&self) -> &str {
         if self.registry == DOCKER_HUB { "https://index.docker.io/v1/" } else { &self.registry }
     }
@@ -77,13 +78,13 @@ impl fmt::Display for Reference {
     }
 }
 
-/// Why a text is no reference.
+/// An error parsing an image reference.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ReferenceError {
-    /// It begins with no registry: maybe it is a path.
-    #[error("names no registry: write REGISTRY/NAME:TAG, as in registry.example/team/app:1.2")]
+    /// The input does not start with a registry, so it may be a path.
+    #[error("does not specify a registry: write REGISTRY/NAME:TAG, as in registry.example/team/app:1.2")]
     NoRegistry,
-    /// It names a registry, and something is wrong behind that.
+    /// The input specifies a registry, but is otherwise malformed.
     #[error("{0}")]
     Malformed(String),
 }
@@ -97,8 +98,8 @@ impl FromStr for Reference {
             return Err(ReferenceError::Malformed(format!("begins with {scheme}://: leave that out")));
         }
         let (registry, rest) = match text.split_once('/') {
-            Some((first, rest)) if is_registry(first) => (canonical(first), rest),
-            // A tag or a digest, and no host: Docker Hub is meant, where names have two parts.
+            Some((first, rest)) if is_registry(first) => (canonical_registry(first), rest),
+            // A two-part name with a tag or digest but no host refers to Docker Hub.
             Some((_, rest)) if rest.contains([':', '@']) && !text.starts_with(['.', '/', '~']) => {
                 (DOCKER_HUB.to_owned(), text)
             }
@@ -111,8 +112,8 @@ impl FromStr for Reference {
         };
         if let Some(digest) = digest.as_deref().filter(|digest| !is_digest(digest)) {
             return malformed(format!(
-                "has the digest {:?}: write sha256: and {DIGEST_DIGITS} hexadecimal digits in small letters",
-                shown(digest)
+                "has the digest {:?}: write sha256: and {DIGEST_DIGITS} lowercase hexadecimal digits",
+                truncate_input(digest)
             ));
         }
         let (name, tag) = match rest.split_once(':') {
@@ -122,13 +123,14 @@ impl FromStr for Reference {
         if let Some(tag) = tag.as_deref().filter(|tag| !is_tag(tag)) {
             return malformed(format!(
                 "has the tag {:?}: 1 to {TAG_BYTES_MAX} letters, digits, '_', '.' and '-' are allowed",
-                shown(tag)
+                truncate_input(tag)
             ));
         }
         if !is_repository(name) {
             return malformed(format!(
-                "has the name {:?}: small letters and digits are allowed, with '.', '_', '-' and '/' between them",
-                shown(name)
+                "has the name {:?}: lowercase letters and digits are allowed, with '.', '_', '-' and '/' \
+                 between them",
+                truncate_input(name)
             ));
         }
         let name = if registry == DOCKER_HUB && !name.contains('/') {
@@ -141,7 +143,7 @@ impl FromStr for Reference {
     }
 }
 
-/// Whether the first part of a reference names a registry: it has a dot or a port, or is `localhost`.
+/// Returns whether the first segment of a reference is a registry: it has a dot or a port, or is `localhost`.
 fn is_registry(text: &str) -> bool {
     let host = host_of(text);
     let port = &text[host_end(text)..];
@@ -156,7 +158,7 @@ fn is_registry(text: &str) -> bool {
         && (is_address || is_port || host.contains('.') || host == "localhost")
 }
 
-/// Where the host of `host:port` or `[address]:port` ends.
+/// Returns the index at which the host ends in `host:port` or `[address]:port`.
 fn host_end(registry: &str) -> usize {
     match registry.strip_prefix('[').and_then(|rest| rest.find(']')) {
         Some(length) => length + 2,
@@ -169,7 +171,7 @@ fn host_of(registry: &str) -> &str {
     host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host)
 }
 
-fn canonical(registry: &str) -> String {
+fn canonical_registry(registry: &str) -> String {
     let registry = registry.to_lowercase();
     if DOCKER_HUB_ALIASES.contains(&registry.as_str()) { DOCKER_HUB.to_owned() } else { registry }
 }
@@ -187,16 +189,16 @@ fn is_tag(text: &str) -> bool {
 }
 
 fn is_repository(text: &str) -> bool {
-    let is_plain = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit();
+    let is_lower_alphanumeric = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit();
     let is_part = |part: &str| {
-        part.bytes().next().is_some_and(is_plain)
-            && part.bytes().next_back().is_some_and(is_plain)
-            && part.bytes().all(|b| is_plain(b) || b"._-".contains(&b))
+        part.bytes().next().is_some_and(is_lower_alphanumeric)
+            && part.bytes().next_back().is_some_and(is_lower_alphanumeric)
+            && part.bytes().all(|b| is_lower_alphanumeric(b) || b"._-".contains(&b))
     };
     text.len() <= REPOSITORY_BYTES_MAX && text.split('/').all(is_part)
 }
 
-fn shown(text: &str) -> String {
+fn truncate_input(text: &str) -> String {
     text.chars().take(80).collect()
 }
 
@@ -211,9 +213,9 @@ mod tests {
     }
 
     #[test]
-    fn each_way_to_write_a_reference_means_one_image() {
-        let at = format!("ghcr.io/team/app:1@{DIGEST}");
-        for (text, whole, version) in [
+    fn each_reference_form_parses_to_its_canonical_form() {
+        let pinned = format!("ghcr.io/team/app:1@{DIGEST}");
+        for (text, canonical_text, version) in [
             ("registry.example/team/app:1.2", "registry.example/team/app:1.2", "1.2"),
             ("localhost:5000/app", "localhost:5000/app:latest", "latest"),
             ("localhost/app:1", "localhost/app:1", "1"),
@@ -221,24 +223,28 @@ mod tests {
             ("oci://GHCR.io/team/app:RC1", "ghcr.io/team/app:RC1", "RC1"),
             ("team/app:1", "docker.io/team/app:1", "1"),
             ("index.docker.io/app:1", "docker.io/library/app:1", "1"),
-            (&at, &at, DIGEST),
+            (&pinned, &pinned, DIGEST),
         ] {
             let reference = parse(text);
-            assert_eq!((reference.to_string().as_str(), reference.version()), (whole, version), "{text}");
-            assert_eq!(parse(whole), reference);
+            assert_eq!(
+                (reference.to_string().as_str(), reference.version()),
+                (canonical_text, version),
+                "{text}"
+            );
+            assert_eq!(parse(canonical_text), reference);
         }
     }
 
     #[test]
-    fn what_names_no_registry_is_no_reference() {
+    fn text_without_a_registry_is_not_a_reference() {
         for text in ["main.wasm", "dist/main.wasm", "team/app", "app:1", "../a/b:1", "/a/b:1", "", "a b/c"] {
             assert_eq!(text.parse::<Reference>(), Err(ReferenceError::NoRegistry), "{text}");
         }
     }
 
     #[test]
-    fn what_is_wrong_behind_the_registry_is_named() {
-        for (text, what) in [
+    fn the_error_identifies_the_malformed_part() {
+        for (text, expected) in [
             ("ghcr.io/Team/app:1", "has the name \"Team/app\""),
             ("ghcr.io/team/app:", "has the tag \"\""),
             ("ghcr.io/team/app:a b", "has the tag \"a b\""),
@@ -249,13 +255,13 @@ mod tests {
             ("ghcr.io/", "has the name \"\""),
             ("ghcr.io/a//b", "has the name \"a//b\""),
         ] {
-            let said = text.parse::<Reference>().unwrap_err().to_string();
-            assert!(said.contains(what), "{text}: {said}");
+            let error = text.parse::<Reference>().unwrap_err().to_string();
+            assert!(error.contains(expected), "{text}: {error}");
         }
     }
 
     #[test]
-    fn only_what_cannot_mean_another_machine_is_on_loopback() {
+    fn only_unambiguously_local_hosts_count_as_loopback() {
         for (text, is_local) in [
             ("localhost:5000/a", true),
             ("a.localhost/b", true),

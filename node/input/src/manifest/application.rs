@@ -1,4 +1,4 @@
-//! An application: several services in one manifest, which change as one.
+//! Application manifests, which describe several services that are updated together.
 
 use super::error::ManifestError;
 use super::field;
@@ -8,45 +8,45 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use std::collections::BTreeMap;
 
-/// Services that are deployed, changed and taken back as one.
+/// A group of services that are deployed, updated and rolled back together.
 #[derive(Debug, Clone, PartialEq, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Application {
-    /// The version of this format.
+    /// The version of the manifest format.
     pub api_version: ApiVersion,
-    /// What is described.
+    /// The kind of manifest.
     pub kind: ApplicationKind,
-    /// What it is called, and whose it is.
+    /// The application's name and namespace.
     pub metadata: Metadata,
-    /// What it consists of.
+    /// The application's specification.
     pub spec: ApplicationSpec,
 }
 
-/// The kind of this manifest.
+/// The kind of an application manifest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, JsonSchema)]
 #[schemars(inline)]
 pub enum ApplicationKind {
-    /// Several services.
+    /// A group of services.
     Application,
 }
 
-/// What an application consists of.
+/// The specification of an application.
 #[derive(Debug, Clone, PartialEq, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct ApplicationSpec {
-    /// Its services by name. Each is a workload called `APPLICATION-NAME`; within the
-    /// application the name alone is enough.
+    /// The application's services, by name. Each becomes a workload called `APPLICATION-NAME`. Services of
+    /// the same application can refer to each other by `NAME` alone.
     #[serde(deserialize_with = "super::types::components")]
     #[schemars(with = "BTreeMap<String, ServiceSpec>", extend("minProperties" = 1, "maxProperties" = field::COMPONENTS_MAX))]
     pub components: BTreeMap<WorkloadName, ServiceSpec>,
 }
 
 impl Application {
-    /// Each of its services as a manifest of its own.
+    /// Converts the application into one manifest per service.
     pub fn services(self) -> Result<Vec<Manifest>, ManifestError> {
         let Self { api_version, metadata, spec, .. } = self;
-        let full = |part: &WorkloadName| {
-            let name = format!("{}-{part}", metadata.name);
+        let full_name = |component: &WorkloadName| {
+            let name = format!("{}-{component}", metadata.name);
             name.parse::<WorkloadName>().map_err(|_| {
                 let max = limit::NAME_BYTES_MAX;
                 ManifestError::new(format!(
@@ -58,18 +58,18 @@ impl Application {
         let names: BTreeMap<WorkloadName, WorkloadName> = spec
             .components
             .keys()
-            .map(|part| Ok((part.clone(), full(part)?)))
+            .map(|component| Ok((component.clone(), full_name(component)?)))
             .collect::<Result<_, ManifestError>>()?;
-        let meant = |name: &mut WorkloadName| {
-            if let Some(full) = names.get(name) {
-                *name = full.clone();
+        let qualify = |name: &mut WorkloadName| {
+            if let Some(full_name) = names.get(name) {
+                *name = full_name.clone();
             }
         };
-        let service = |(part, mut spec): (WorkloadName, ServiceSpec)| {
-            spec.links.iter_mut().for_each(|link| meant(&mut link.workload));
-            spec.placement.apart_from.iter_mut().for_each(meant);
-            spec.placement.near.iter_mut().filter_map(|near| near.workload.as_mut()).for_each(meant);
-            let metadata = Metadata { name: names[&part].clone(), ..metadata.clone() };
+        let service = |(component, mut spec): (WorkloadName, ServiceSpec)| {
+            spec.links.iter_mut().for_each(|link| qualify(&mut link.workload));
+            spec.placement.apart_from.iter_mut().for_each(qualify);
+            spec.placement.near.iter_mut().filter_map(|near| near.workload.as_mut()).for_each(qualify);
+            let metadata = Metadata { name: names[&component].clone(), ..metadata.clone() };
             Manifest { api_version, kind: Kind::Service, metadata, spec }
         };
         Ok(spec.components.into_iter().map(service).collect())

@@ -1,8 +1,8 @@
-//! Containers of objects: `uses.blobstore` of a manifest.
+//! The `uses.blobstore` section of a manifest, which declares object containers.
 
 use super::field;
 use super::quantity::Memory;
-use super::uses::{NAME_PATTERN, address, no_name, secret};
+use super::uses::{NAME_PATTERN, address, invalid_name_message, secret};
 use orbweave_core::object::{CONTAINER_BYTES, CONTAINER_BYTES_MAX};
 use orbweave_model::provider_url::S3Address;
 use orbweave_model::uses::{CONTAINERS_MAX, ContainerUse, is_plain_name};
@@ -12,49 +12,50 @@ use serde::de::{Deserializer, Error, IgnoredAny, MapAccess, Visitor};
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// The name that an operator gives a folder: it is part of a label of the node.
-pub const FOLDER_NAME_BYTES_MAX: usize = 40;
+/// Maximum length of the name that an operator gives a directory. The name becomes part of a node label.
+pub const DIR_NAME_BYTES_MAX: usize = 40;
 
-/// What a container of the mesh may hold at least.
+/// Minimum size limit of a `mesh` container.
 const CONTAINER_BYTES_MIN: u64 = 1 << 20;
 
-const SHAPE: &str =
+const SYNTAX_HELP: &str =
     "write `mesh`, `{ mesh: 1Gi }`, `{ folder: NAME }`, or `{ s3: \"https://s3.example.com/BUCKET\" }`";
 
-/// Where a container of objects is.
+/// The backend of an object container.
 #[derive(Debug, Clone, PartialEq, Eq, JsonSchema)]
 #[schemars(untagged)]
 pub enum ContainerSource {
-    /// `mesh`: kept by nodes of the mesh, and shared by all replicas. `{ mesh: 4Gi }` says how much it may hold.
+    /// `mesh`: stored on the mesh's nodes and shared by all replicas. `{ mesh: 4Gi }` sets its size limit.
     #[schemars(schema_with = "mesh_schema")]
     Mesh(Memory),
-    /// In a folder of the node.
+    /// A directory on the node.
     Folder(Folder),
-    /// On a server that speaks S3.
+    /// A bucket on an S3-compatible server.
     Bucket(Bucket),
 }
 
-/// A folder of the node.
+/// A directory on the node.
 #[derive(Debug, Clone, PartialEq, Eq, JsonSchema)]
 #[schemars(deny_unknown_fields)]
 pub struct Folder {
-    /// The name that `--allow-folder NAME=PATH` gave it. Only nodes that have one run the component.
-    #[schemars(regex(pattern = NAME_PATTERN), length(max = FOLDER_NAME_BYTES_MAX))]
+    /// The directory's name, as set by `--allow-folder NAME=PATH`. The component runs only on nodes that have
+    /// this directory.
+    #[schemars(regex(pattern = NAME_PATTERN), length(max = DIR_NAME_BYTES_MAX))]
     pub folder: String,
 }
 
-/// A bucket on a server that speaks S3.
+/// A bucket on an S3-compatible server.
 #[derive(Debug, Clone, PartialEq, Eq, JsonSchema)]
 #[schemars(deny_unknown_fields)]
 pub struct Bucket {
-    /// Where it is: `https://s3.eu-central-1.amazonaws.com/BUCKET`.
+    /// The bucket's URL, such as `https://s3.eu-central-1.amazonaws.com/BUCKET`.
     #[schemars(regex(pattern = r"^https?://[^\s/@]+/[^\s/@]+/?$"))]
     pub s3: String,
-    /// Its region, where the host does not name it [default: us-east-1].
+    /// The bucket's region, if the host name does not include it [default: us-east-1].
     #[serde(default)]
     #[schemars(regex(pattern = NAME_PATTERN))]
     pub region: Option<String>,
-    /// The secret with its login: `orbweave secret set NAME`.
+    /// The name of the secret that holds the credentials, created with `orbweave secret set NAME`.
     #[serde(default)]
     #[schemars(regex(pattern = NAME_PATTERN))]
     pub secret: Option<String>,
@@ -65,7 +66,7 @@ fn mesh_schema(_: &mut SchemaGenerator) -> Schema {
 }
 
 impl ContainerSource {
-    /// As the mesh agrees on it.
+    /// Converts the container into the form that is stored in the workload's record.
     pub fn as_agreed(&self) -> ContainerUse {
         let mut used = ContainerUse::default();
         match self {
@@ -78,7 +79,7 @@ impl ContainerSource {
         used
     }
 
-    /// The folder that a node must have.
+    /// Returns the name of the directory that a node must have, if the container uses one.
     pub fn folder(&self) -> Option<&str> {
         match self {
             Self::Folder(Folder { folder }) => Some(folder),
@@ -87,10 +88,10 @@ impl ContainerSource {
     }
 }
 
-/// All fields that a source may have.
+/// All fields allowed in the map form of a [`ContainerSource`].
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-struct Fields {
+struct ContainerFields {
     #[serde(default, deserialize_with = "mesh")]
     mesh: Option<Memory>,
     #[serde(default, deserialize_with = "folder")]
@@ -101,16 +102,16 @@ struct Fields {
     region: Option<String>,
     #[serde(default, deserialize_with = "secret")]
     secret: Option<String>,
-    // Listed for error messages: see `sharing`.
+    // Listed so that they get a specific error message: see `sharing`.
     shared: Option<IgnoredAny>,
     across_zones: Option<IgnoredAny>,
 }
 
 impl<'de> Deserialize<'de> for ContainerSource {
     fn deserialize<D: Deserializer<'de>>(d: D) -> Result<Self, D::Error> {
-        struct Source;
+        struct ContainerVisitor;
 
-        impl<'de> Visitor<'de> for Source {
+        impl<'de> Visitor<'de> for ContainerVisitor {
             type Value = ContainerSource;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -120,36 +121,46 @@ impl<'de> Deserialize<'de> for ContainerSource {
             fn visit_str<E: Error>(self, text: &str) -> Result<ContainerSource, E> {
                 match text {
                     "mesh" => Ok(ContainerSource::Mesh(Memory(CONTAINER_BYTES))),
-                    // It may be an address with a password, which is not repeated.
-                    _ => Err(E::custom(SHAPE)),
+                    // Do not echo the text, which may be a URL with a password.
+                    _ => Err(E::custom(SYNTAX_HELP)),
                 }
             }
 
             fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<ContainerSource, A::Error> {
-                let fields = Fields::deserialize(serde::de::value::MapAccessDeserializer::new(map))?;
+                let fields = ContainerFields::deserialize(serde::de::value::MapAccessDeserializer::new(map))?;
                 if fields.shared.is_some() || fields.across_zones.is_some() {
                     return Err(A::Error::custom(field::ONLY_FOR_SERVICES));
                 }
                 match fields {
-                    Fields {
-                        mesh: Some(size), folder: None, s3: None, region: None, secret: None, ..
+                    ContainerFields {
+                        mesh: Some(size),
+                        folder: None,
+                        s3: None,
+                        region: None,
+                        secret: None,
+                        ..
                     } => Ok(ContainerSource::Mesh(size)),
-                    Fields {
-                        mesh: None, folder: Some(folder), s3: None, region: None, secret: None, ..
+                    ContainerFields {
+                        mesh: None,
+                        folder: Some(folder),
+                        s3: None,
+                        region: None,
+                        secret: None,
+                        ..
                     } => Ok(ContainerSource::Folder(Folder { folder })),
-                    Fields { mesh: None, folder: None, s3: Some(s3), region, secret, .. } => {
+                    ContainerFields { mesh: None, folder: None, s3: Some(s3), region, secret, .. } => {
                         Ok(ContainerSource::Bucket(Bucket { s3, region, secret }))
                     }
-                    _ => Err(A::Error::custom(SHAPE)),
+                    _ => Err(A::Error::custom(SYNTAX_HELP)),
                 }
             }
         }
 
-        d.deserialize_any(Source)
+        d.deserialize_any(ContainerVisitor)
     }
 }
 
-/// The containers of a manifest.
+/// Deserializes and validates `uses.blobstore`.
 pub(super) fn blobstore<'de, D: Deserializer<'de>>(
     d: D,
 ) -> Result<BTreeMap<String, ContainerSource>, D::Error> {
@@ -157,35 +168,36 @@ pub(super) fn blobstore<'de, D: Deserializer<'de>>(
     if containers.len() > CONTAINERS_MAX {
         let given = containers.len();
         return Err(D::Error::custom(format!(
-            "{given} containers are more than the {CONTAINERS_MAX} allowed"
+            "too many containers: {given}, but the limit is {CONTAINERS_MAX}"
         )));
     }
     match containers.keys().find(|name| !is_plain_name(name)) {
         None => Ok(containers),
-        Some(name) => Err(D::Error::custom(no_name(name, "container"))),
+        Some(name) => Err(D::Error::custom(invalid_name_message(name, "container"))),
     }
 }
 
-/// Whether a folder of a node may be called so.
+/// Returns whether `name` is a valid name for a directory in `--allow-folder`.
 pub fn is_folder_name(name: &str) -> bool {
-    is_plain_name(name) && name.len() <= FOLDER_NAME_BYTES_MAX
+    is_plain_name(name) && name.len() <= DIR_NAME_BYTES_MAX
 }
 
 fn mesh<'de, D: Deserializer<'de>>(d: D) -> Result<Option<Memory>, D::Error> {
     let Some(text) = Option::<String>::deserialize(d)? else { return Ok(None) };
     let size = Memory::any(&text).map_err(D::Error::custom)?;
-    // A number without a unit is nearly always a unit forgotten.
+    // The minimum catches sizes whose unit was forgotten.
     if (CONTAINER_BYTES_MIN..=CONTAINER_BYTES_MAX).contains(&size.0) {
         return Ok(Some(size));
     }
     let (min, max) = (Memory(CONTAINER_BYTES_MIN), Memory(CONTAINER_BYTES_MAX));
-    Err(D::Error::custom(format!("a container of the mesh may hold {min} to {max}, and this is {size}")))
+    Err(D::Error::custom(format!("the size of a `mesh` container must be {min} to {max}, but is {size}")))
 }
 
 fn folder<'de, D: Deserializer<'de>>(d: D) -> Result<Option<String>, D::Error> {
     match Option::<String>::deserialize(d)? {
         Some(name) if !is_folder_name(&name) => Err(D::Error::custom(
-            "this is no name of a folder: a node's operator names each, as `--allow-folder photos=/srv/photos` does",
+            "not a valid directory name: use the name that the node's operator assigned, as in \
+             `--allow-folder photos=/srv/photos`",
         )),
         name => Ok(name),
     }
@@ -197,7 +209,7 @@ fn s3<'de, D: Deserializer<'de>>(d: D) -> Result<Option<String>, D::Error> {
 
 fn region<'de, D: Deserializer<'de>>(d: D) -> Result<Option<String>, D::Error> {
     match Option::<String>::deserialize(d)? {
-        Some(name) if !is_plain_name(&name) => Err(D::Error::custom(no_name(&name, "region"))),
+        Some(name) if !is_plain_name(&name) => Err(D::Error::custom(invalid_name_message(&name, "region"))),
         name => Ok(name),
     }
 }
@@ -207,22 +219,22 @@ mod tests {
     use super::super::{Uses, parse_yaml};
 
     #[test]
-    fn a_container_is_in_the_mesh_in_a_folder_or_in_a_bucket() {
+    fn container_can_be_in_the_mesh_a_directory_or_a_bucket() {
         let text = "blobstore: { images: { folder: photos }, archive: { s3: \"https://host/b\", secret: s3-key }, \
                     a: mesh, b: { mesh: 4Gi } }";
         let uses: Uses = parse_yaml(text).unwrap();
-        let agreed = uses.as_agreed().unwrap().containers;
-        assert_eq!(agreed["images"].folder.as_deref(), Some("photos"));
-        assert_eq!(agreed["archive"].s3.as_deref(), Some("https://host/b"));
-        assert_eq!(agreed["archive"].secret.as_deref(), Some("s3-key"));
-        assert_eq!((agreed["a"].mesh, agreed["b"].mesh), (Some(1 << 30), Some(4 << 30)));
+        let containers = uses.as_agreed().unwrap().containers;
+        assert_eq!(containers["images"].folder.as_deref(), Some("photos"));
+        assert_eq!(containers["archive"].s3.as_deref(), Some("https://host/b"));
+        assert_eq!(containers["archive"].secret.as_deref(), Some("s3-key"));
+        assert_eq!((containers["a"].mesh, containers["b"].mesh), (Some(1 << 30), Some(4 << 30)));
         let requires = uses.requires(&"".parse().unwrap()).unwrap().to_string();
         assert_eq!(requires, "orbweave.dev/provides, orbweave.dev/folder/photos");
     }
 
     #[test]
-    fn an_error_names_the_place_and_what_to_write_and_never_a_password() {
-        for (text, place, what) in [
+    fn errors_give_the_field_and_fix_but_never_a_password() {
+        for (text, place, expected) in [
             ("{ images: photos }", "blobstore.images", "`{ folder: NAME }`"),
             ("{ images: \"https://k:battery@host/b\" }", "blobstore.images", "write `mesh`"),
             ("{ images: { mesh: 65Gi } }", "blobstore.images.mesh", "1Mi to 64Gi"),
@@ -242,10 +254,10 @@ mod tests {
             ),
             ("{ images: { s3: \"s3://b\" } }", "blobstore.images.s3", "write https://"),
             ("{ images: { bucket: b } }", "blobstore.images", "unknown field `bucket`"),
-            ("{ a/b: { folder: a } }", "blobstore", "no name of a container"),
+            ("{ a/b: { folder: a } }", "blobstore", "not a valid container name"),
         ] {
             let error = parse_yaml::<Uses>(&format!("blobstore: {text}")).unwrap_err().to_string();
-            assert!(error.contains(place) && error.contains(what), "{text}: {error}");
+            assert!(error.contains(place) && error.contains(expected), "{text}: {error}");
             assert!(!error.contains("battery"), "{error}");
         }
     }

@@ -1,20 +1,20 @@
-//! serde over the tree: derived types, errors with the field, its line and its column.
+//! A serde deserializer for the YAML tree. Errors include the field, line and column.
 
 use super::error::ManifestError;
 use super::tree::{Key, Node, Value};
 use serde::de::value::StrDeserializer;
 use serde::de::{self, DeserializeSeed, IntoDeserializer, Visitor};
 
-/// Reads a value of a derived type out of a tree.
+/// Deserializes a value from a tree node.
 pub(super) fn from_node<T: de::DeserializeOwned>(node: &Node) -> Result<T, ManifestError> {
-    T::deserialize(De(node)).map_err(|e| e.of_value(node))
+    T::deserialize(NodeDeserializer(node)).map_err(|e| e.at_node(node))
 }
 
-struct De<'a>(&'a Node);
+struct NodeDeserializer<'a>(&'a Node);
 
-impl De<'_> {
-    fn expected(&self, what: &str) -> ManifestError {
-        ManifestError::new(format!("must be {what}, but {} was given", self.0.value.describe()))
+impl NodeDeserializer<'_> {
+    fn type_error(&self, expected: &str) -> ManifestError {
+        ManifestError::new(format!("must be {expected}, but {} was given", self.0.value.describe()))
     }
 }
 
@@ -23,8 +23,8 @@ macro_rules! whole_numbers {
         fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ManifestError> {
             match self.0.text().and_then(|text| text.parse::<$type>().ok()) {
                 Some(number) => visitor.$visit(number),
-                // The visitor knows the bounds of its field; one without any names its type.
-                None => Err(self.expected(match &*(&visitor as &dyn de::Expected).to_string() {
+                // A range-checked visitor describes its range. Any other visitor gives only its type name.
+                None => Err(self.type_error(match &*(&visitor as &dyn de::Expected).to_string() {
                     stringify!($type) => "a whole number",
                     bounds => bounds,
                 })),
@@ -33,10 +33,10 @@ macro_rules! whole_numbers {
     )*};
 }
 
-impl<'de> de::Deserializer<'de> for De<'_> {
+impl<'de> de::Deserializer<'de> for NodeDeserializer<'_> {
     type Error = ManifestError;
 
-    // Only for the few types that take either a text or a map.
+    // Used only by the few types that accept either a string or a map.
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ManifestError> {
         match &self.0.value {
             Value::Null => visitor.visit_unit(),
@@ -47,7 +47,7 @@ impl<'de> de::Deserializer<'de> for De<'_> {
     }
 
     fn deserialize_bool<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ManifestError> {
-        // Where only a truth value can stand, the words that YAML 1.1 has for it mean nothing else.
+        // The field must be a boolean, so YAML 1.1's `yes`, `no`, `on` and `off` are unambiguous.
         let is_one_of = |words: [&str; 3]| {
             self.0.text().is_some_and(|text| words.iter().any(|word| text.eq_ignore_ascii_case(word)))
         };
@@ -56,7 +56,7 @@ impl<'de> de::Deserializer<'de> for De<'_> {
         } else if is_one_of(["false", "no", "off"]) {
             visitor.visit_bool(false)
         } else {
-            Err(self.expected("true or false"))
+            Err(self.type_error("true or false"))
         }
     }
 
@@ -68,7 +68,7 @@ impl<'de> de::Deserializer<'de> for De<'_> {
     fn deserialize_str<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ManifestError> {
         match &self.0.value {
             Value::Scalar(text, _) => visitor.visit_str(text),
-            _ => Err(self.expected("a text")),
+            _ => Err(self.type_error("a string")),
         }
     }
 
@@ -93,15 +93,15 @@ impl<'de> de::Deserializer<'de> for De<'_> {
 
     fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ManifestError> {
         match &self.0.value {
-            Value::List(items) => visitor.visit_seq(Items { rest: items.iter(), index: 0 }),
-            _ => Err(self.expected("a list")),
+            Value::List(items) => visitor.visit_seq(ListAccess { rest: items.iter(), index: 0 }),
+            _ => Err(self.type_error("a list")),
         }
     }
 
     fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ManifestError> {
         match &self.0.value {
-            Value::Map(entries) => visitor.visit_map(Entries { rest: entries.iter(), value: None }),
-            _ => Err(self.expected("a map")),
+            Value::Map(entries) => visitor.visit_map(EntryAccess { rest: entries.iter(), value: None }),
+            _ => Err(self.type_error("a map")),
         }
     }
 
@@ -122,7 +122,7 @@ impl<'de> de::Deserializer<'de> for De<'_> {
     ) -> Result<V::Value, ManifestError> {
         match &self.0.value {
             Value::Scalar(text, _) => visitor.visit_enum(StrDeserializer::new(text)),
-            _ => Err(self.expected("a text")),
+            _ => Err(self.type_error("a string")),
         }
     }
 
@@ -132,12 +132,12 @@ impl<'de> de::Deserializer<'de> for De<'_> {
     }
 }
 
-struct Items<'a> {
+struct ListAccess<'a> {
     rest: std::slice::Iter<'a, Node>,
     index: usize,
 }
 
-impl<'de> de::SeqAccess<'de> for Items<'_> {
+impl<'de> de::SeqAccess<'de> for ListAccess<'_> {
     type Error = ManifestError;
 
     fn next_element_seed<T: DeserializeSeed<'de>>(
@@ -147,30 +147,34 @@ impl<'de> de::SeqAccess<'de> for Items<'_> {
         let Some(node) = self.rest.next() else { return Ok(None) };
         let segment = format!("[{}]", self.index);
         self.index += 1;
-        seed.deserialize(De(node)).map(Some).map_err(|e| e.of_value(node).within(&segment, node.place))
+        seed.deserialize(NodeDeserializer(node))
+            .map(Some)
+            .map_err(|e| e.at_node(node).in_field(&segment, node.place))
     }
 }
 
-struct Entries<'a> {
+struct EntryAccess<'a> {
     rest: std::slice::Iter<'a, (Key, Node)>,
     value: Option<&'a (Key, Node)>,
 }
 
-impl<'de> de::MapAccess<'de> for Entries<'_> {
+impl<'de> de::MapAccess<'de> for EntryAccess<'_> {
     type Error = ManifestError;
 
     fn next_key_seed<K: DeserializeSeed<'de>>(&mut self, seed: K) -> Result<Option<K::Value>, ManifestError> {
         let Some(entry) = self.rest.next() else { return Ok(None) };
         self.value = Some(entry);
         let name: StrDeserializer<'_, ManifestError> = entry.0.name.as_str().into_deserializer();
-        // The fault lies with the key: its place, and the map that holds it as the field.
-        seed.deserialize(name).map(Some).map_err(|e| e.at_or_stray(entry.0.place, entry.0.stray))
+        // For an invalid key, report the key's position and the enclosing map as the field.
+        seed.deserialize(name)
+            .map(Some)
+            .map_err(|e| e.at_place_or_confusable(entry.0.place, entry.0.confusable))
     }
 
     fn next_value_seed<V: DeserializeSeed<'de>>(&mut self, seed: V) -> Result<V::Value, ManifestError> {
         let Some((key, node)) = self.value.take() else {
-            return Err(ManifestError::new("a value was asked for before its key"));
+            return Err(ManifestError::new("a value was requested before its key"));
         };
-        seed.deserialize(De(node)).map_err(|e| e.of_value(node).within(&key.name, node.place))
+        seed.deserialize(NodeDeserializer(node)).map_err(|e| e.at_node(node).in_field(&key.name, node.place))
     }
 }

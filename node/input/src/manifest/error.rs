@@ -1,57 +1,57 @@
-//! What is wrong with a manifest: where, which field, and what to write instead.
+//! The error type for manifests, with the position, the field and a suggested fix.
 
-use super::characters::Stray;
+use super::confusables::Confusable;
 use super::tree::{Node, Place};
 use crate::nearest;
 use orbweave_failure::Failure;
 use std::fmt;
 use std::path::PathBuf;
 
-/// Why a manifest was not accepted, and nothing deployed; or a remark upon one that was.
+/// An error that rejects a manifest before anything is deployed, or a warning about an accepted manifest.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ManifestError {
-    /// The file, once it is known which.
+    /// The path of the file, if known.
     pub file: Option<PathBuf>,
-    /// Where in it; none when it is about the file as a whole.
+    /// The position in the file, or `None` if the error concerns the whole file.
     pub place: Option<Place>,
-    /// The field, from the outermost: `spec.resources.cpu`.
+    /// The full path of the field, such as `spec.resources.cpu`.
     pub field: String,
-    /// What is wrong.
+    /// A description of the problem.
     pub message: String,
-    /// What to do.
+    /// A suggested fix.
     pub help: Option<String>,
 }
 
 impl ManifestError {
-    /// An error that is about no single field.
+    /// Creates an error at `place`, without a field.
     pub(super) fn at(place: Place, message: impl Into<String>) -> Self {
         Self { place: Some(place), ..Self::new(message) }
     }
 
-    /// An error whose place is not known yet.
+    /// Creates an error without a position.
     pub(super) fn new(message: impl Into<String>) -> Self {
         Self { file: None, place: None, field: String::new(), message: message.into(), help: None }
     }
 
-    /// Adds what to do.
+    /// Sets the suggested fix.
     pub(super) fn help(mut self, help: impl Into<String>) -> Self {
         self.help = Some(help.into());
         self
     }
 
-    /// The error as one of this value, unless it is known to lie within it.
-    pub(super) fn of_value(self, node: &Node) -> Self {
-        self.at_or_stray(node.place, node.stray)
+    /// Attributes the error to `node`, unless it already has a position.
+    pub(super) fn at_node(self, node: &Node) -> Self {
+        self.at_place_or_confusable(node.place, node.confusable)
     }
 
-    /// Gives the error its place, unless it has one; if there is a character that looks like another
-    /// one, that is the cause.
-    pub(super) fn at_or_stray(mut self, place: Place, stray: Option<Stray>) -> Self {
-        match stray {
+    /// Sets the error's position, unless it already has one. If `confusable` is given, that character is
+    /// reported as the cause.
+    pub(super) fn at_place_or_confusable(mut self, place: Place, confusable: Option<Confusable>) -> Self {
+        match confusable {
             _ if self.place.is_some() => self,
-            Some(stray) => {
-                self.place = Some(stray.place);
-                self.help(format!("there is {stray}"))
+            Some(confusable) => {
+                self.place = Some(confusable.place);
+                self.help(format!("found {confusable}"))
             }
             None => {
                 self.place = Some(place);
@@ -60,15 +60,15 @@ impl ManifestError {
         }
     }
 
-    /// The error as one of an entry of a list.
-    pub(super) fn of_item(self, list: &str, index: usize, place: Place) -> Self {
-        self.within(&format!("[{index}]"), place).within(list, place)
+    /// Prefixes the field path with `list[index]`.
+    pub(super) fn in_list_item(self, list: &str, index: usize, place: Place) -> Self {
+        self.in_field(&format!("[{index}]"), place).in_field(list, place)
     }
 
-    /// The error as seen from one level further out.
-    pub(super) fn within(mut self, segment: &str, place: Place) -> Self {
-        let apart = if self.field.is_empty() || self.field.starts_with('[') { "" } else { "." };
-        self.field = format!("{segment}{apart}{}", self.field);
+    /// Prefixes the field path with `segment`, and sets the position if the error has none.
+    pub(super) fn in_field(mut self, segment: &str, place: Place) -> Self {
+        let separator = if self.field.is_empty() || self.field.starts_with('[') { "" } else { "." };
+        self.field = format!("{segment}{separator}{}", self.field);
         self.place.get_or_insert(place);
         self
     }
@@ -102,11 +102,11 @@ impl serde::de::Error for ManifestError {
     }
 
     fn unknown_field(field: &str, expected: &'static [&'static str]) -> Self {
-        Self::new(format!("unknown field `{field}`")).help(suggestion(field, expected, "the fields here are"))
+        Self::new(format!("unknown field `{field}`")).help(suggestion(field, expected, "expected one of"))
     }
 
     fn unknown_variant(variant: &str, expected: &'static [&'static str]) -> Self {
-        Self::new(format!("{variant:?} is not known here")).help(match expected {
+        Self::new(format!("unknown value {variant:?}")).help(match expected {
             [only] => format!("write {only}"),
             _ => suggestion(variant, expected, "write one of"),
         })
@@ -117,11 +117,11 @@ impl serde::de::Error for ManifestError {
     }
 }
 
-/// The name that was probably meant, or all that there are.
-fn suggestion(given: &str, known: &[&str], otherwise: &str) -> String {
+/// Suggests the closest known name, or lists all known names after `list_prefix`.
+fn suggestion(given: &str, known: &[&str], list_prefix: &str) -> String {
     match nearest(given, known.iter().copied()) {
         Some(name) => format!("did you mean `{name}`?"),
-        None => format!("{otherwise}: {}", known.join(", ")),
+        None => format!("{list_prefix}: {}", known.join(", ")),
     }
 }
 

@@ -1,42 +1,42 @@
-//! `${NAME}` in the values of a manifest: replaced from the environment where that is asked for, and
-//! remarked upon where it is not.
+//! Expands `${NAME}` in manifest values from the environment. If expansion is off, variables produce warnings
+//! instead.
 //!
-//! The forms are those of Compose and of the shell. What is replaced was read as YAML before, so that
-//! a variable is always a value and never a field.
+//! The syntax is that of Compose and the shell. Expansion happens after YAML parsing, so a variable always
+//! yields a value and never a field.
 
 use super::error::ManifestError;
 use super::tree::{MANIFEST_BYTES_MAX, Node, Place, Value};
 use std::ffi::OsString;
 
-/// Gives the value of a variable, if it is set.
+/// A function that returns the value of an environment variable, if it is set.
 pub type Environment<'a> = dyn Fn(&str) -> Option<OsString> + 'a;
 
-/// Defaults within defaults.
+/// Maximum nesting depth of default values.
 const DEPTH_MAX: usize = 8;
 
-/// Replaces each variable in each value.
+/// Expands the variables in all values of the tree.
 pub(super) fn expand(node: &mut Node, environment: &Environment<'_>) -> Result<(), ManifestError> {
-    expand_within(node, &mut Expansion { environment, bytes: 0 })
+    expand_node(node, &mut Expansion { environment, substituted_bytes: 0 })
 }
 
-fn expand_within(node: &mut Node, expansion: &mut Expansion<'_>) -> Result<(), ManifestError> {
+fn expand_node(node: &mut Node, expansion: &mut Expansion<'_>) -> Result<(), ManifestError> {
     match &mut node.value {
         Value::Null => {}
         Value::Scalar(text, _) if !text.contains('$') => {}
         Value::Scalar(text, _) => {
-            *text = expansion.of(text, 0)?;
-            node.stray = None;
+            *text = expansion.expand_text(text, 0)?;
+            node.confusable = None;
         }
         Value::List(items) => {
             for (index, item) in items.iter_mut().enumerate() {
                 let place = item.place;
-                expand_within(item, expansion).map_err(|e| e.within(&format!("[{index}]"), place))?;
+                expand_node(item, expansion).map_err(|e| e.in_field(&format!("[{index}]"), place))?;
             }
         }
         Value::Map(entries) => {
             for (key, value) in entries {
                 let place = value.place;
-                expand_within(value, expansion).map_err(|e| e.within(&key.name, place))?;
+                expand_node(value, expansion).map_err(|e| e.in_field(&key.name, place))?;
             }
         }
     }
@@ -45,13 +45,14 @@ fn expand_within(node: &mut Node, expansion: &mut Expansion<'_>) -> Result<(), M
 
 struct Expansion<'a> {
     environment: &'a Environment<'a>,
-    /// How much was put in so far: a short text can name a long variable many times.
-    bytes: usize,
+    /// Total bytes substituted so far. They are limited because a short text can reference a long variable
+    /// many times.
+    substituted_bytes: usize,
 }
 
 impl Expansion<'_> {
-    /// A text with its variables replaced.
-    fn of(&mut self, text: &str, depth: usize) -> Result<String, ManifestError> {
+    /// Returns `text` with its variables expanded.
+    fn expand_text(&mut self, text: &str, depth: usize) -> Result<String, ManifestError> {
         if depth > DEPTH_MAX {
             return Err(ManifestError::new(format!("defaults are nested deeper than {DEPTH_MAX} levels")));
         }
@@ -63,20 +64,18 @@ impl Expansion<'_> {
                 after
             } else if let Some(inner) = after.strip_prefix('{') {
                 let Some(end) = closing_brace(inner) else {
-                    return Err(
-                        ManifestError::new("a `${` has no `}`").help("close it, or write `$${` for the text")
-                    );
+                    return Err(ManifestError::new("a `${` has no closing `}`")
+                        .help("close it, or write `$${` for a literal `${`"));
                 };
-                expanded.push_str(&self.braced(&inner[..end], depth)?);
+                expanded.push_str(&self.expand_braced(&inner[..end], depth)?);
                 &inner[end + 1..]
             } else {
-                let name = name_at(after);
+                let name = leading_name(after);
                 if name.is_empty() {
-                    return Err(
-                        ManifestError::new("a `$` begins no variable").help("write `$$` for a dollar")
-                    );
+                    return Err(ManifestError::new("`$` is not followed by a variable name")
+                        .help("write `$$` for a dollar sign"));
                 }
-                expanded.push_str(&self.required(name)?);
+                expanded.push_str(&self.lookup_required(name)?);
                 &after[name.len()..]
             };
         }
@@ -84,67 +83,71 @@ impl Expansion<'_> {
         Ok(expanded)
     }
 
-    /// What stands between `${` and `}`.
-    fn braced(&mut self, inner: &str, depth: usize) -> Result<String, ManifestError> {
-        let name = name_at(inner);
+    /// Expands the expression between `${` and `}`.
+    fn expand_braced(&mut self, inner: &str, depth: usize) -> Result<String, ManifestError> {
+        let name = leading_name(inner);
         let rest = &inner[name.len()..];
-        // With a colon a variable that is empty counts as one that is not set.
-        let (takes_empty, form) = match rest.strip_prefix(':') {
+        // With a colon, an empty variable is treated as unset.
+        let (allows_empty, form) = match rest.strip_prefix(':') {
             Some(form) => (false, form),
             None => (true, rest),
         };
         let (operator, word) = form.split_at_checked(1).unwrap_or_default();
         if name.is_empty() || !matches!(operator, "-" | "+" | "?") && !rest.is_empty() {
             let shown: String = inner.chars().take(40).collect();
-            return Err(ManifestError::new(format!("`${{{shown}}}` is no variable")).help(
-                "write ${NAME}, ${NAME:-default}, ${NAME:+instead} or ${NAME:?message}; `$$` is a dollar",
-            ));
+            return Err(ManifestError::new(format!("`${{{shown}}}` is not a valid variable reference"))
+                .help(
+                    "write ${NAME}, ${NAME:-default}, ${NAME:+instead} or ${NAME:?message}; `$$` is a dollar \
+                 sign",
+                ));
         }
         if rest.is_empty() {
-            return self.required(name);
+            return self.lookup_required(name);
         }
-        let value = self.value(name)?.filter(|value| takes_empty || !value.is_empty());
+        let value = self.lookup(name)?.filter(|value| allows_empty || !value.is_empty());
         match (operator, value) {
-            ("+", Some(_)) => self.of(word, depth + 1),
+            ("+", Some(_)) => self.expand_text(word, depth + 1),
             ("+", None) => Ok(String::new()),
             (_, Some(value)) => Ok(value),
-            ("-", None) => self.of(word, depth + 1),
-            (_, None) => Err(unset(name).help(if word.is_empty() { "set it" } else { word })),
+            ("-", None) => self.expand_text(word, depth + 1),
+            (_, None) => Err(unset_error(name).help(if word.is_empty() { "set it" } else { word })),
         }
     }
 
-    fn required(&mut self, name: &str) -> Result<String, ManifestError> {
-        self.value(name)?
-            .ok_or_else(|| unset(name).help(format!("set it, or write a default: ${{{name}:-default}}")))
+    fn lookup_required(&mut self, name: &str) -> Result<String, ManifestError> {
+        self.lookup(name)?.ok_or_else(|| {
+            unset_error(name).help(format!("set it, or write a default: ${{{name}:-default}}"))
+        })
     }
 
-    fn value(&mut self, name: &str) -> Result<Option<String>, ManifestError> {
+    fn lookup(&mut self, name: &str) -> Result<Option<String>, ManifestError> {
         let Some(value) = (self.environment)(name) else { return Ok(None) };
         let Ok(value) = value.into_string() else {
-            return Err(ManifestError::new(format!("the variable `{name}` is no UTF-8")).help("set it anew"));
+            return Err(ManifestError::new(format!("the variable `{name}` is not valid UTF-8"))
+                .help("set it to a UTF-8 value"));
         };
-        self.bytes += value.len();
-        if self.bytes > MANIFEST_BYTES_MAX {
+        self.substituted_bytes += value.len();
+        if self.substituted_bytes > MANIFEST_BYTES_MAX {
             return Err(ManifestError::new(format!(
-                "with its variables the manifest has more than the {MANIFEST_BYTES_MAX} bytes allowed"
+                "the expanded variables exceed the manifest's limit of {MANIFEST_BYTES_MAX} bytes"
             ))
-            .help("shorten what they hold"));
+            .help("shorten their values"));
         }
         Ok(Some(value))
     }
 }
 
-fn unset(name: &str) -> ManifestError {
+fn unset_error(name: &str) -> ManifestError {
     ManifestError::new(format!("the variable `{name}` is not set"))
 }
 
-/// The name that a text begins with.
-fn name_at(text: &str) -> &str {
+/// Returns the variable name at the start of `text`, or an empty string if there is none.
+fn leading_name(text: &str) -> &str {
     let end = text.find(|c: char| !c.is_ascii_alphanumeric() && c != '_').unwrap_or(text.len());
     if text.starts_with(|c: char| c.is_ascii_digit()) { "" } else { &text[..end] }
 }
 
-/// Where the brace is that closes what was opened before this text.
+/// Returns the offset of the `}` that closes the `${` preceding `text`.
 fn closing_brace(text: &str) -> Option<usize> {
     let mut open = 0_usize;
     for (at, character) in text.char_indices() {
@@ -158,10 +161,10 @@ fn closing_brace(text: &str) -> Option<usize> {
     None
 }
 
-/// Says of an error in a value that names a variable how to have it replaced.
-pub(super) fn explain(error: ManifestError, tree: &Node) -> ManifestError {
-    match error.place.and_then(|place| value_at(tree, place)).and_then(variable_in) {
-        Some(name) => error.help(format!("`--expand-env` puts the value of the variable `{name}` there")),
+/// Adds a hint about `--expand-env` if the error is in a value that references a variable.
+pub(super) fn add_expand_hint(error: ManifestError, tree: &Node) -> ManifestError {
+    match error.place.and_then(|place| value_at(tree, place)).and_then(first_variable) {
+        Some(name) => error.help(format!("use `--expand-env` to substitute the variable `{name}`")),
         None => error,
     }
 }
@@ -174,13 +177,13 @@ fn value_at(node: &Node, place: Place) -> Option<&str> {
     }
 }
 
-/// The first variable that a text names. Without braces only names in capitals count: a `$` is
-/// frequent in passwords and patterns.
-pub(super) fn variable_in(text: &str) -> Option<&str> {
+/// Returns the first variable that `text` references. Without braces, only upper-case names count, because
+/// `$` is common in passwords and patterns.
+pub(super) fn first_variable(text: &str) -> Option<&str> {
     let mut rest = text;
     while let Some((_, after)) = rest.split_once('$') {
-        let braced = after.strip_prefix('{').map(name_at).filter(|name| !name.is_empty());
-        let plain = name_at(after);
+        let braced = after.strip_prefix('{').map(leading_name).filter(|name| !name.is_empty());
+        let plain = leading_name(after);
         let is_plain = plain.len() > 1 && !plain.contains(|c: char| c.is_ascii_lowercase());
         if let Some(name) = braced.or(is_plain.then_some(plain)) {
             return Some(name);
@@ -214,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn each_form_gives_what_compose_gives() {
+    fn each_form_expands_as_in_compose() {
         for (text, value) in [
             ("${TOKEN}", "a: b # \"c\""),
             ("$N-$N.", "3-3."),
@@ -232,27 +235,30 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_replaced_is_named_with_its_line_and_field() {
-        for (text, said) in [
+    fn expansion_errors_give_the_line_and_field() {
+        for (text, expected) in [
             ("${NONE}", "the variable `NONE` is not set; set it, or write a default: ${NONE:-default}"),
             ("$NONE", "the variable `NONE` is not set; set it, or write a default: ${NONE:-default}"),
             ("${EMPTY:?say who}", "the variable `EMPTY` is not set; say who"),
-            ("^a$", "a `$` begins no variable; write `$$` for a dollar"),
-            ("$5", "a `$` begins no variable; write `$$` for a dollar"),
-            ("${N", "a `${` has no `}`; close it, or write `$${` for the text"),
+            ("^a$", "`$` is not followed by a variable name; write `$$` for a dollar sign"),
+            ("$5", "`$` is not followed by a variable name; write `$$` for a dollar sign"),
+            ("${N", "a `${` has no closing `}`; close it, or write `$${` for a literal `${`"),
         ] {
-            assert_eq!(expanded(text), Err(format!("manifest:2:10: spec[0].env: {said}")), "{text}");
+            assert_eq!(expanded(text), Err(format!("manifest:2:10: spec[0].env: {expected}")), "{text}");
         }
         for text in ["${}", "${N/x/y}", "${N:}", "${5}"] {
-            assert!(expanded(text).unwrap_err().contains("is no variable; write ${NAME}"), "{text}");
+            assert!(
+                expanded(text).unwrap_err().contains("is not a valid variable reference; write ${NAME}"),
+                "{text}"
+            );
         }
         let deep = format!("{}x{}", "${A:-".repeat(9), "}".repeat(9));
         assert!(expanded(&deep).unwrap_err().contains("deeper than 8"));
-        assert!(expanded(&"$LONG ".repeat(300)).unwrap_err().contains("more than the 262144 bytes"));
+        assert!(expanded(&"$LONG ".repeat(300)).unwrap_err().contains("limit of 262144 bytes"));
     }
 
     #[test]
-    fn a_variable_is_told_from_a_dollar_in_a_password() {
+    fn variable_is_distinguished_from_a_dollar_sign_in_a_password() {
         for (text, variable) in [
             ("x ${TOKEN} y", Some("TOKEN")),
             ("${a:-${b}}", Some("a")),
@@ -262,7 +268,7 @@ mod tests {
             ("^a$", None),
             ("${", None),
         ] {
-            assert_eq!(variable_in(text), variable, "{text}");
+            assert_eq!(first_variable(text), variable, "{text}");
         }
     }
 }

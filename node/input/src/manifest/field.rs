@@ -1,4 +1,5 @@
-//! Fields that take more than their type says: bounds, patterns, and their words when broken.
+//! Deserializers for manifest fields that have limits or patterns beyond their type, and their error
+//! messages.
 
 use super::quantity::Span;
 use orbweave_core::messages::{FILTERS_MAX, TopicFilter};
@@ -12,33 +13,33 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 
-/// A version.
+/// Maximum length of a component version.
 pub const VERSION_BYTES_MAX: usize = 64;
-/// A host name (RFC 1123).
+/// Maximum length of a host name (RFC 1123).
 pub const HOST_BYTES_MAX: usize = 253;
-/// The path of a route or of a health check.
+/// Maximum length of the path of a route or health check.
 pub const PATH_BYTES_MAX: usize = 1_024;
-/// Environment variables of one workload.
+/// Maximum number of environment variables per workload.
 pub const ENV_MAX: usize = 64;
-/// The name of one.
+/// Maximum length of an environment variable's name.
 pub const ENV_NAME_BYTES_MAX: usize = 128;
-/// The value of one.
+/// Maximum length of an environment variable's value.
 pub const ENV_VALUE_BYTES_MAX: usize = 4 * 1024;
-/// All names and values together: they travel in the workload's record.
+/// Maximum total size of environment variable names and values, which must fit in the workload's record.
 pub const ENV_BYTES_MAX: usize = limit::RECORD_BYTES_MAX - limit::RELEASE_BYTES_MAX - 16 * 1024;
-/// Components of one application.
+/// Maximum number of components per application.
 pub const COMPONENTS_MAX: usize = 64;
-/// Requests at once in one replica.
+/// Maximum number of concurrent requests per replica.
 pub const CONCURRENCY_MAX: u32 = 10_000;
 
-/// The name of a workload, for the schema.
+/// JSON Schema pattern for a workload name.
 pub(super) const NAME_PATTERN: &str = "^[a-z0-9]([a-z0-9-]*[a-z0-9])?$";
-/// A length of time, for the schema.
+/// JSON Schema pattern for a duration.
 pub(super) const SPAN_PATTERN: &str = r"^([0-9]+(\.[0-9]+)?(ms|s|m|h|d))+$";
-/// An amount of power, for the schema.
+/// JSON Schema pattern for an amount of power.
 pub(super) const POWER_PATTERN: &str = r"^[0-9]+(\.[0-9]+)?m?W$";
 
-/// A text that is read by its type's own rules.
+/// Deserializes a string and parses it with `FromStr`.
 pub(super) fn parsed<'de, T, D>(d: D) -> Result<T, D::Error>
 where
     T: FromStr<Err: fmt::Display>,
@@ -47,7 +48,7 @@ where
     String::deserialize(d)?.parse().map_err(D::Error::custom)
 }
 
-/// The same, where nothing may be given.
+/// Deserializes an optional string and parses it with `FromStr`.
 pub fn parsed_option<'de, T, D>(d: D) -> Result<Option<T>, D::Error>
 where
     T: FromStr<Err: fmt::Display>,
@@ -57,13 +58,13 @@ where
     text.map(|text| text.parse().map_err(D::Error::custom)).transpose()
 }
 
-/// A whole number within bounds.
-struct Within {
+/// A visitor that accepts an integer in an inclusive range.
+struct RangeVisitor {
     min: u32,
     max: u32,
 }
 
-impl Visitor<'_> for Within {
+impl Visitor<'_> for RangeVisitor {
     type Value = u32;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -79,12 +80,12 @@ impl Visitor<'_> for Within {
     }
 }
 
-/// A whole number from `min` to `max`.
+/// Deserializes an integer from `min` to `max`, inclusive.
 pub fn number<'de, D: Deserializer<'de>>(d: D, min: u32, max: u32) -> Result<u32, D::Error> {
-    d.deserialize_u32(Within { min, max })
+    d.deserialize_u32(RangeVisitor { min, max })
 }
 
-/// A list of texts, each read by its type's own rules, so that the error names its place.
+/// Deserializes a list of strings and parses each with `FromStr`. An error points to the invalid item.
 pub fn parsed_list<'de, T, D>(d: D) -> Result<Option<Vec<T>>, D::Error>
 where
     T: FromStr<Err: fmt::Display>,
@@ -102,15 +103,18 @@ impl<'de, T: FromStr<Err: fmt::Display>> Deserialize<'de> for Parsed<T> {
     }
 }
 
-/// A list of no more than `max` entries.
-pub(super) fn bounded_list<'de, T, D>(d: D, max: usize, what: &str) -> Result<Vec<T>, D::Error>
+/// Deserializes a list of at most `max` items. `item_name` is the plural noun used in the error.
+pub(super) fn bounded_list<'de, T, D>(d: D, max: usize, item_name: &str) -> Result<Vec<T>, D::Error>
 where
     T: Deserialize<'de>,
     D: Deserializer<'de>,
 {
     let items = Vec::<T>::deserialize(d)?;
     if items.len() > max {
-        return Err(D::Error::custom(format!("{} {what} are more than the {max} allowed", items.len())));
+        return Err(D::Error::custom(format!(
+            "too many {item_name}: {}, but the limit is {max}",
+            items.len()
+        )));
     }
     Ok(items)
 }
@@ -127,7 +131,7 @@ impl<'de> Deserialize<'de> for Replicas {
     }
 }
 
-/// The same, where nothing may be given.
+/// Deserializes an optional replica count.
 pub(super) fn replicas_option<'de, D: Deserializer<'de>>(d: D) -> Result<Option<u32>, D::Error> {
     Ok(Option::<Replicas>::deserialize(d)?.map(|replicas| replicas.0))
 }
@@ -149,14 +153,14 @@ pub(super) fn round_trip<'de, D: Deserializer<'de>>(d: D) -> Result<Option<Span>
     text.map(|text| Span::of_round_trip(&text).map_err(D::Error::custom)).transpose()
 }
 
-/// One entry of a list of conditions; checked by itself, so that the error names its line.
+/// One item in a list of label conditions. Each is validated separately, so that an error points to its line.
 struct Condition(String);
 
 impl<'de> Deserialize<'de> for Condition {
     fn deserialize<D: Deserializer<'de>>(d: D) -> Result<Self, D::Error> {
         let text = String::deserialize(d)?;
         match text.parse::<Selector>() {
-            Ok(selector) if selector.is_empty() => Err(D::Error::custom("an empty condition")),
+            Ok(selector) if selector.is_empty() => Err(D::Error::custom("the condition is empty")),
             Ok(_) => Ok(Self(text)),
             Err(error) => Err(D::Error::custom(error)),
         }
@@ -169,7 +173,7 @@ pub(super) fn requires<'de, D: Deserializer<'de>>(d: D) -> Result<Selector, D::E
     joined.join(", ").parse().map_err(D::Error::custom)
 }
 
-/// Conditions of which there is at least one.
+/// A non-empty list of label conditions.
 struct Conditions(Selector);
 
 impl<'de> Deserialize<'de> for Conditions {
@@ -200,14 +204,16 @@ pub(super) fn topics<'de, D: Deserializer<'de>>(d: D) -> Result<Vec<TopicFilter>
 }
 
 impl PathPrefix {
-    /// The same without an ending that says what holds anyway: everything below belongs to it.
+    /// Returns the path without a trailing wildcard, which is redundant because a prefix matches all paths
+    /// below it.
     pub(super) fn without_wildcard(&self) -> &str {
         let before = WILDCARDS.iter().find_map(|all| self.0.strip_suffix(all)?.strip_suffix('/'));
         before.map_or(self.0.as_str(), |before| if before.is_empty() { "/" } else { before })
     }
 
-    /// The first segment that other routers fill in, and what is before it.
-    pub(super) fn variable(&self) -> Option<(&str, &str)> {
+    /// Finds the first segment that other routers treat as a parameter or wildcard. Returns the path before
+    /// it, and the segment.
+    pub(super) fn first_variable_segment(&self) -> Option<(&str, &str)> {
         let path = self.without_wildcard();
         let is_variable = |segment: &str| {
             let named = segment.len() > 1 && segment.starts_with(':');
@@ -222,7 +228,7 @@ impl PathPrefix {
     }
 }
 
-/// Segments that stand for all that follows, as routers elsewhere write them.
+/// Path segments that other routers use to match any suffix.
 const WILDCARDS: [&str; 3] = ["...", "**", "*"];
 
 /// The name of an environment variable.
@@ -232,21 +238,22 @@ struct EnvName(String);
 impl<'de> Deserialize<'de> for EnvName {
     fn deserialize<D: Deserializer<'de>>(d: D) -> Result<Self, D::Error> {
         let name = String::deserialize(d)?;
-        let fine = !name.is_empty()
+        let is_valid = !name.is_empty()
             && name.len() <= ENV_NAME_BYTES_MAX
             && name.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'_')
             && !name.as_bytes()[0].is_ascii_digit();
-        if fine {
+        if is_valid {
             return Ok(Self(name));
         }
         let shown: String = name.chars().take(40).collect();
         Err(D::Error::custom(format!(
-            "{shown:?} is no name of a variable: 1 to {ENV_NAME_BYTES_MAX} letters, digits and '_', no digit first"
+            "{shown:?} is not a valid variable name: use 1 to {ENV_NAME_BYTES_MAX} letters, digits and '_', \
+             not starting with a digit"
         )))
     }
 }
 
-/// The value of an environment variable: a text, or a number or truth value as it was written.
+/// The value of an environment variable. Numbers and booleans are kept as written.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct EnvValue(pub String);
 
@@ -255,7 +262,8 @@ impl<'de> Deserialize<'de> for EnvValue {
         let value = String::deserialize(d)?;
         if value.len() > ENV_VALUE_BYTES_MAX || value.contains('\0') {
             let message = format!(
-                "a value may have {ENV_VALUE_BYTES_MAX} bytes, none of them 0, but has {}",
+                "a value must have at most {ENV_VALUE_BYTES_MAX} bytes and no NUL byte; this one has {} \
+                 bytes",
                 value.len()
             );
             return Err(D::Error::custom(message));
@@ -281,12 +289,15 @@ impl JsonSchema for EnvValue {
 pub(super) fn environment<'de, D: Deserializer<'de>>(d: D) -> Result<BTreeMap<String, EnvValue>, D::Error> {
     let env = BTreeMap::<EnvName, EnvValue>::deserialize(d)?;
     if env.len() > ENV_MAX {
-        return Err(D::Error::custom(format!("{} variables are more than the {ENV_MAX} allowed", env.len())));
+        return Err(D::Error::custom(format!(
+            "too many variables: {}, but the limit is {ENV_MAX}",
+            env.len()
+        )));
     }
     let bytes: usize = env.iter().map(|(name, value)| name.0.len() + value.0.len()).sum();
     if bytes > ENV_BYTES_MAX {
         return Err(D::Error::custom(format!(
-            "{bytes} bytes in all are more than the {ENV_BYTES_MAX} allowed"
+            "the variables total {bytes} bytes, but the limit is {ENV_BYTES_MAX}"
         )));
     }
     Ok(env.into_iter().map(|(name, value)| (name.0, value)).collect())
@@ -307,32 +318,32 @@ macro_rules! checked_text {
                     return Ok(Self(text.to_owned()));
                 }
                 let shown: String = text.chars().take(80).collect();
-                Err(format!(concat!("{:?} is no ", $message), shown))
+                Err(format!(concat!("{:?} is not a valid ", $message), shown))
             }
         }
     };
 }
 
 checked_text!(
-    /// The version of a component: any text without spaces, `0.1.0` or `2026-11-21`.
+    /// The version of a component, such as `0.1.0` or `2026-11-21`.
     Version,
     |text| {
         text.len() <= VERSION_BYTES_MAX
             && text.bytes().all(|b| b.is_ascii_alphanumeric() || b".+_-".contains(&b))
             && text.bytes().next().is_some_and(|b| b.is_ascii_alphanumeric())
     },
-    "version: 1 to 64 letters, digits, '.', '+', '_' and '-', a letter or digit first"
+    "version: use 1 to 64 letters, digits, '.', '+', '_' and '-', starting with a letter or digit"
 );
 
 checked_text!(
-    /// The key of a label, or `node` for the nodes themselves.
+    /// A label key, or `node` for individual nodes.
     LabelKey,
     |text| format!("{text}=x").parse::<Label>().is_ok_and(|label| label.key == text),
-    "label's key: 1 to 63 letters, digits, '-', '_', '.' and '/', or `node` for the nodes themselves"
+    "label key: use 1 to 63 letters, digits, '-', '_', '.' and '/', or `node` for individual nodes"
 );
 
 checked_text!(
-    /// An interface as components name it.
+    /// An interface name of the form `namespace:package/interface`, with an optional `@version`.
     InterfaceName,
     |text| {
         let (package, interface) = text.split_once('/').unwrap_or_default();
@@ -347,17 +358,17 @@ checked_text!(
 );
 
 checked_text!(
-    /// A path, or the beginning of one.
+    /// A URL path or path prefix.
     PathPrefix,
     |text| {
         text.starts_with('/')
             && text.len() <= PATH_BYTES_MAX
             && text.bytes().all(|b| b.is_ascii_graphic() && b != b'?' && b != b'#')
     },
-    "path: it begins with '/' and has no space, '?' or '#', at most 1024 bytes"
+    "path: it must start with '/', contain no space, '?' or '#', and have at most 1024 bytes"
 );
 
-/// Of what is counted in thousandths.
+/// Returns the JSON Schema for quantities that are counted in thousandths, such as `500m`.
 pub(super) fn thousandths_schema(_: &mut SchemaGenerator) -> Schema {
     json_schema!({ "type": ["string", "number"], "pattern": r"^[0-9]+(\.[0-9]+)?m?$" })
 }
@@ -370,17 +381,17 @@ pub(super) fn span_schema(_: &mut SchemaGenerator) -> Schema {
     json_schema!({ "type": "string", "pattern": SPAN_PATTERN })
 }
 
-/// The error for these fields anywhere else.
+/// The error message for `shared` or `acrossZones` outside a service or application manifest.
 pub(super) const ONLY_FOR_SERVICES: &str =
     "`shared` and `acrossZones` are only allowed in the manifest file of a service or an application";
 
-/// The schema of a store or container in the mesh.
+/// Returns the JSON Schema of a `mesh` store or container.
 pub(super) fn mesh_schema(has_ttl: bool) -> Schema {
     let mut properties = serde_json::json!({
         "mesh": { "type": "string", "description": "The size limit, such as `256Mi`." },
         "shared": {
-            "description": "The name under which workloads of the namespace share it; in an application, `true` \
-                            shares it among the components.",
+            "description": "The name under which workloads in the namespace share the store. In an application, `true` \
+             shares it among the components.",
             "anyOf": [{ "const": true }, { "type": "string", "pattern": "^[a-z0-9]+(-[a-z0-9]+)*$" }]
         },
         "acrossZones": { "type": "boolean", "description": "Keeps the copies in different zones." }

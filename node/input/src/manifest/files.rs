@@ -1,4 +1,4 @@
-//! Files of guests: `uses.files` of a manifest.
+//! The `uses.files` section of a manifest, which declares the files available to guests.
 
 use super::quantity::Memory;
 use orbweave_model::uses::{FILES_MAX, FileUse, is_guest_path};
@@ -9,22 +9,22 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::str::FromStr;
 
-/// What one scratch folder may hold.
+/// Maximum size of a scratch directory.
 const SCRATCH_BYTES_MAX: u64 = 64 << 30;
-/// The least: a few small files.
+/// Minimum size of a scratch directory, enough for a few small files.
 const SCRATCH_BYTES_MIN: u64 = 64 << 10;
 
-/// What guests find at a path.
+/// The content that is mounted at a path in the guest.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum FileSource {
-    /// A scratch folder that holds so much.
+    /// A scratch directory with this size limit.
     Scratch(Memory),
-    /// A folder or a file of this machine that travels with the component, which guests only read.
+    /// A local file or directory that is deployed with the component, and is read-only for guests.
     Asset(PathBuf),
 }
 
 impl FileSource {
-    /// As the mesh agrees on it.
+    /// Converts the mount into the form that is stored in the workload's record.
     pub fn as_agreed(&self) -> FileUse {
         let mut used = FileUse::default();
         if let Self::Scratch(size) = self {
@@ -41,13 +41,14 @@ impl FromStr for FileSource {
         match Memory::any(text) {
             Ok(size) if (SCRATCH_BYTES_MIN..=SCRATCH_BYTES_MAX).contains(&size.0) => Ok(Self::Scratch(size)),
             Ok(_) => Err(format!(
-                "a scratch folder holds {} to {}, not {text}; a file of this name is ./{text}",
+                "the size of a scratch directory must be {} to {}, not {text}; for a file of this name, \
+                 write ./{text}",
                 Memory(SCRATCH_BYTES_MIN),
                 Memory(SCRATCH_BYTES_MAX)
             )),
-            // A unit that is none, more likely than a folder's name.
-            Err(why) if text.starts_with(|c: char| c.is_ascii_digit()) && !text.contains('/') => {
-                Err(format!("{why}; a file of this name is ./{text}"))
+            // This is more likely a size with an invalid unit than a directory name.
+            Err(error) if text.starts_with(|c: char| c.is_ascii_digit()) && !text.contains('/') => {
+                Err(format!("{error}; for a file of this name, write ./{text}"))
             }
             Err(_) if text.is_empty() => {
                 Err("write a size, such as 64Mi, or a path, such as ./assets".into())
@@ -77,13 +78,14 @@ impl JsonSchema for FileSource {
     }
 }
 
-/// The files of a manifest.
+/// Deserializes and validates `uses.files`.
 pub(super) fn files<'de, D: Deserializer<'de>>(d: D) -> Result<BTreeMap<String, FileSource>, D::Error> {
     let files = BTreeMap::<String, FileSource>::deserialize(d)?;
     if files.len() > FILES_MAX {
         let given = files.len();
         return Err(D::Error::custom(format!(
-            "{given} paths are more than the {FILES_MAX} allowed: name a folder with all that is in it"
+            "too many paths: {given}, but the limit is {FILES_MAX}; specify a directory instead of its \
+             individual files"
         )));
     }
     match files.keys().find(|path| !is_guest_path(path)) {
@@ -91,8 +93,8 @@ pub(super) fn files<'de, D: Deserializer<'de>>(d: D) -> Result<BTreeMap<String, 
         Some(path) => {
             let shown: String = path.chars().take(80).collect();
             Err(D::Error::custom(format!(
-                "{shown:?} is no path for a guest: write one from the root, such as /tmp, without `..` and without a slash \
-                 at its end"
+                "{shown:?} is not a valid guest path: write an absolute path, such as /tmp, without `..` or \
+                 a trailing slash"
             )))
         }
     }
@@ -104,31 +106,31 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_size_makes_a_scratch_folder_and_a_path_takes_files_along() {
+    fn size_declares_a_scratch_directory_and_path_declares_an_asset() {
         let uses: Uses =
             parse_yaml("files: { /tmp: 64Mi, /assets: ./assets, /etc/app.toml: app.toml }").unwrap();
         assert_eq!(uses.files["/tmp"], FileSource::Scratch(Memory(64 << 20)));
         assert_eq!(uses.files["/etc/app.toml"], FileSource::Asset("app.toml".into()));
-        let agreed = uses.as_agreed().unwrap().files;
-        assert_eq!(agreed["/tmp"].bytes_max, Some(64 << 20));
-        assert_eq!(agreed["/assets"], FileUse::default());
+        let files = uses.as_agreed().unwrap().files;
+        assert_eq!(files["/tmp"].bytes_max, Some(64 << 20));
+        assert_eq!(files["/assets"], FileUse::default());
         let requires = uses.requires(&"".parse().unwrap()).unwrap().to_string();
         assert_eq!(requires, "orbweave.dev/provides, orbweave.dev/files");
     }
 
     #[test]
-    fn an_error_names_the_place_and_what_to_write() {
-        for (text, place, what) in [
+    fn errors_give_the_field_and_fix() {
+        for (text, place, expected) in [
             ("{ /tmp: 64MB }", "files./tmp", "write bytes with a unit"),
-            ("{ /tmp: 64MB }", "files./tmp", "a file of this name is ./64MB"),
-            ("{ /tmp: 1Ti }", "files./tmp", "holds 64Ki to 64Gi, not 1Ti"),
+            ("{ /tmp: 64MB }", "files./tmp", "for a file of this name, write ./64MB"),
+            ("{ /tmp: 1Ti }", "files./tmp", "must be 64Ki to 64Gi, not 1Ti"),
             ("{ /tmp: \"\" }", "files./tmp", "write a size, such as 64Mi"),
-            ("{ tmp: 64Mi }", "files", "write one from the root, such as /tmp"),
-            ("{ /a/../b: 64Mi }", "files", "is no path for a guest"),
+            ("{ tmp: 64Mi }", "files", "write an absolute path, such as /tmp"),
+            ("{ /a/../b: 64Mi }", "files", "is not a valid guest path"),
             ("[/tmp]", "files", "must be a map"),
         ] {
             let error = parse_yaml::<Uses>(&format!("files: {text}")).unwrap_err().to_string();
-            assert!(error.contains(place) && error.contains(what), "{text}: {error}");
+            assert!(error.contains(place) && error.contains(expected), "{text}: {error}");
         }
     }
 }

@@ -1,23 +1,23 @@
-//! Manifests of other platforms: what they are, and what their fields are called here.
+//! Recognizes manifests of other platforms, and suggests the equivalent Orbweave fields.
 
 use super::error::ManifestError;
 use super::tree::{self, Node, Value};
 
-/// Another platform's manifest.
+/// The manifest format of another platform.
 struct Platform {
     name: &'static str,
-    /// Its fields that have a counterpart, and that.
+    /// Pairs of the platform's field path and its Orbweave equivalent.
     fields: &'static [(&'static str, &'static str)],
-    /// What else has to be known.
+    /// General migration advice.
     note: &'static str,
 }
 
-const SERVICE: &str = "write `kind: Service` of orbweave.dev/v1alpha1";
-const COMPONENT: &str = "write `kind: Service` of orbweave.dev/v1alpha1 for a WebAssembly component; \
+const SERVICE_HELP: &str = "write `kind: Service` of orbweave.dev/v1alpha1";
+const COMPONENT_HELP: &str = "write `kind: Service` of orbweave.dev/v1alpha1 for a WebAssembly component; \
                          container images do not run here";
 
 const WADM: Platform = Platform {
-    name: "a wadm application of wasmCloud",
+    name: "a wasmCloud wadm application",
     fields: &[
         ("spec.components.name", "the key in `spec.components`"),
         ("spec.components.properties.image", "`component`"),
@@ -31,7 +31,7 @@ const WADM: Platform = Platform {
 };
 
 const WORKLOAD_DEPLOYMENT: Platform = Platform {
-    name: "a workload of wasmCloud",
+    name: "a wasmCloud workload",
     fields: &[
         ("spec.template.spec.components.image", "`spec.component`"),
         ("spec.template.spec.hostSelector", "`spec.placement.requires`"),
@@ -41,13 +41,13 @@ const WORKLOAD_DEPLOYMENT: Platform = Platform {
 };
 
 const SPIN_APP: Platform = Platform {
-    name: "an application of SpinKube",
+    name: "a SpinKube application",
     fields: &[("spec.image", "`spec.component`"), ("spec.variables", "`spec.env`")],
-    note: SERVICE,
+    note: SERVICE_HELP,
 };
 
 const KUBERNETES: Platform = Platform {
-    name: "a manifest of Kubernetes",
+    name: "a Kubernetes manifest",
     fields: &[
         ("spec.template.spec.containers.image", "`spec.component`"),
         ("spec.template.spec.containers.env", "`spec.env`, with names as keys"),
@@ -58,14 +58,14 @@ const KUBERNETES: Platform = Platform {
         ("spec.rules.host", "`spec.route.host`"),
         ("spec.ports", "`spec.route`"),
     ],
-    note: COMPONENT,
+    note: COMPONENT_HELP,
 };
 
 const COMPOSE: Platform = Platform {
     name: "a Compose file",
     fields: &[
         ("services.*.image", "`component`"),
-        ("services.*.build", "`component`, built before"),
+        ("services.*.build", "`component` (build it first)"),
         ("services.*.environment", "`env`"),
         ("services.*.deploy.replicas", "`replicas`"),
         ("services.*.ports", "`route`"),
@@ -83,50 +83,52 @@ const NOMAD: Platform = Platform {
         ("Job.TaskGroups.Tasks.Env", "`spec.env`"),
         ("Job.TaskGroups.Tasks.Resources", "`spec.resources`"),
     ],
-    note: COMPONENT,
+    note: COMPONENT_HELP,
 };
 
-const NOMAD_HELP: &str = "`count` is `spec.replicas` here, `image` `spec.component`, `env` `spec.env` and \
-                          `resources` `spec.resources`; container images do not run here";
-const PAGE_HELP: &str = "fetch the file itself: a page that shows it often has a link called \"raw\"";
+const NOMAD_HELP: &str = "in Orbweave, `count` is `spec.replicas`, `image` is `spec.component`, `env` is `spec.env` and \
+     `resources` is `spec.resources`; container images do not run here";
+const PAGE_HELP: &str = "download the file itself: the page that displays it often has a link called \"raw\"";
 
-/// Files that are no YAML: how their first line begins, what they are, and the way over.
-const TEXTS: &[(&str, &str, &str)] = &[
+/// Known non-YAML formats, as (prefix of the first line, description, migration advice).
+const TEXT_FORMATS: &[(&str, &str, &str)] = &[
     (
         "spin_manifest_version",
-        "an application of Spin",
-        "a component's `source` is `spec.component` here, its `environment` `spec.env`, and the `route` of \
-         its trigger `spec.route.path`",
+        "a Spin application",
+        "in Orbweave, a component's `source` is `spec.component`, its `environment` is `spec.env`, and its \
+         trigger's `route` is `spec.route.path`",
     ),
     ("job \"", "a Nomad job", NOMAD_HELP),
     ("variable \"", "a Nomad job", NOMAD_HELP),
     ("FROM ", "a Dockerfile", DOCKERFILE_HELP),
     ("ARG ", "a Dockerfile", DOCKERFILE_HELP),
-    ("[package]", "a manifest of Cargo", DOCKERFILE_HELP),
-    ("[workspace]", "a manifest of Cargo", DOCKERFILE_HELP),
+    ("[package]", "a Cargo manifest", DOCKERFILE_HELP),
+    ("[workspace]", "a Cargo manifest", DOCKERFILE_HELP),
     ("<!doctype", "a web page", PAGE_HELP),
     ("<html", "a web page", PAGE_HELP),
 ];
 
-const DOCKERFILE_HELP: &str = "build the program for wasm32-wasip2, and name the .wasm file in \
-                               `spec.component` of a manifest";
+const DOCKERFILE_HELP: &str =
+    "build the program for wasm32-wasip2, and set `spec.component` in a manifest to the .wasm file";
 
-/// What a text is that could not be read as a manifest: other platforms take more of YAML.
-pub(super) fn of_refused(text: &str) -> Option<ManifestError> {
-    of_text(text).or_else(|| of_tree(&tree::outline(text)?))
+/// Identifies the format of a text that the manifest parser rejected. Other platforms allow more YAML
+/// features, so the text is parsed again leniently.
+pub(super) fn detect_in_rejected_text(text: &str) -> Option<ManifestError> {
+    detect_in_text(text).or_else(|| detect_in_tree(&tree::parse_lenient(text)?))
 }
 
-/// What a text is that is no map in YAML.
-pub(super) fn of_text(text: &str) -> Option<ManifestError> {
+/// Identifies a known non-YAML format by its first line that is not a comment.
+pub(super) fn detect_in_text(text: &str) -> Option<ManifestError> {
     let is_comment = |line: &str| line.is_empty() || line.starts_with('#') || line.starts_with("//");
     let first = text.lines().map(str::trim).find(|line| !is_comment(line))?;
-    let begins = |with: &str| first.get(..with.len()).is_some_and(|begin| begin.eq_ignore_ascii_case(with));
-    let (_, name, help) = TEXTS.iter().find(|(begin, ..)| begins(begin))?;
-    Some(named(name).help(*help))
+    let has_prefix =
+        |prefix: &str| first.get(..prefix.len()).is_some_and(|start| start.eq_ignore_ascii_case(prefix));
+    let (_, name, help) = TEXT_FORMATS.iter().find(|(start, ..)| has_prefix(start))?;
+    Some(foreign_format_error(name).help(*help))
 }
 
-/// What a map in YAML or JSON is, where it is known as another platform's.
-pub(super) fn of_tree(node: &Node) -> Option<ManifestError> {
+/// Identifies a YAML or JSON map as another platform's manifest.
+pub(super) fn detect_in_tree(node: &Node) -> Option<ManifestError> {
     let version = node.get("apiVersion").and_then(Node::text).unwrap_or_default();
     let group = version.split_once('/').map_or("", |(group, _)| group);
     let platform = match group {
@@ -135,38 +137,39 @@ pub(super) fn of_tree(node: &Node) -> Option<ManifestError> {
         _ if group.ends_with("wasmcloud.dev") => WORKLOAD_DEPLOYMENT,
         "apps" | "batch" | "extensions" | "serving.knative.dev" => KUBERNETES,
         _ if group.ends_with(".k8s.io") => KUBERNETES,
-        // Written by somebody who knows our fields, it is ours with a wrong version.
-        _ if version == "v1" && !has(node, "spec.component") => KUBERNETES,
-        _ if version.is_empty() && has(node, "services.*") => COMPOSE,
-        _ if has(node, "Job.TaskGroups") => NOMAD,
+        // With `spec.component`, this is an Orbweave manifest with the wrong `apiVersion`.
+        _ if version == "v1" && !has_path(node, "spec.component") => KUBERNETES,
+        _ if version.is_empty() && has_path(node, "services.*") => COMPOSE,
+        _ if has_path(node, "Job.TaskGroups") => NOMAD,
         _ => return None,
     };
     let fields: Vec<String> = platform
         .fields
         .iter()
-        .filter(|(path, _)| has(node, path))
-        .map(|(path, ours)| format!("`{path}` is {ours}"))
+        .filter(|(path, _)| has_path(node, path))
+        .map(|(path, equivalent)| format!("`{path}` is {equivalent}"))
         .collect();
     let help = match fields.is_empty() {
         true => platform.note.to_owned(),
-        false => format!("{}; {} here", platform.note, fields.join(", ")),
+        false => format!("{}; in Orbweave, {}", platform.note, fields.join(", ")),
     };
-    Some(named(platform.name).help(help))
+    Some(foreign_format_error(platform.name).help(help))
 }
 
-fn named(name: &str) -> ManifestError {
-    ManifestError::new(format!("this is {name}, and no manifest of Orbweave"))
+fn foreign_format_error(name: &str) -> ManifestError {
+    ManifestError::new(format!("this is {name}, not an Orbweave manifest"))
 }
 
-/// Whether a tree has a path; lists are looked into, and `*` stands for any key.
-fn has(node: &Node, path: &str) -> bool {
+/// Returns whether the tree contains the dotted `path`. Lists are searched item by item, and `*` matches any
+/// key.
+fn has_path(node: &Node, path: &str) -> bool {
     let (first, rest) = path.split_once('.').map_or((path, None), |(first, rest)| (first, Some(rest)));
     match &node.value {
-        Value::List(items) => items.iter().any(|item| has(item, path)),
+        Value::List(items) => items.iter().any(|item| has_path(item, path)),
         Value::Map(entries) => entries
             .iter()
             .filter(|(key, _)| first == "*" || key.name == first)
-            .any(|(_, value)| rest.is_none_or(|rest| has(value, rest))),
+            .any(|(_, value)| rest.is_none_or(|rest| has_path(value, rest))),
         Value::Null | Value::Scalar(..) => false,
     }
 }
@@ -175,55 +178,55 @@ fn has(node: &Node, path: &str) -> bool {
 mod tests {
     use super::*;
 
-    fn said(text: &str) -> String {
+    fn detection_message(text: &str) -> String {
         let tree = tree::parse(text).ok().filter(|tree| matches!(tree.value, Value::Map(_)));
-        let error = tree.map_or_else(|| of_text(text), |tree| of_tree(&tree));
+        let error = tree.map_or_else(|| detect_in_text(text), |tree| detect_in_tree(&tree));
         error.map(|error| error.to_string()).unwrap_or_default()
     }
 
     #[test]
-    fn each_platform_is_named_with_the_fields_that_its_file_has() {
+    fn each_platform_is_detected_and_its_fields_are_mapped() {
         let wadm = "apiVersion: core.oam.dev/v1beta1\nkind: Application\nmetadata: {name: \
                     a}\nspec:\n  components:\n    \
                     - name: http\n      type: component\n      properties: {image: \
                     \"ghcr.io/a/b:1\"}\n      traits:\n        \
                     - {type: spreadscaler, properties: {instances: 2}}\n";
         assert_eq!(
-            said(wadm),
-            "manifest: this is a wadm application of wasmCloud, and no manifest of Orbweave; write `kind: \
-             Application` of orbweave.dev/v1alpha1, without the providers; `spec.components.name` is the \
-             key in `spec.components`, `spec.components.properties.image` is `component`, \
-             `spec.components.traits.properties.instances` is `replicas` here"
+            detection_message(wadm),
+            "manifest: this is a wasmCloud wadm application, not an Orbweave manifest; write `kind: \
+             Application` of orbweave.dev/v1alpha1, without the providers; in Orbweave, \
+             `spec.components.name` is the key in `spec.components`, `spec.components.properties.image` is \
+             `component`, `spec.components.traits.properties.instances` is `replicas`"
         );
         for (text, name) in [
             (
                 "apiVersion: runtime.wasmcloud.dev/v1alpha1\nkind: WorkloadDeployment\n",
-                "a workload of wasmCloud",
+                "a wasmCloud workload",
             ),
-            ("apiVersion: core.spinkube.dev/v1alpha1\nkind: SpinApp\n", "an application of SpinKube"),
-            ("apiVersion: apps/v1\nkind: Deployment\n", "a manifest of Kubernetes"),
-            ("apiVersion: v1\nkind: Service\nspec: {ports: [{port: 80}]}\n", "a manifest of Kubernetes"),
+            ("apiVersion: core.spinkube.dev/v1alpha1\nkind: SpinApp\n", "a SpinKube application"),
+            ("apiVersion: apps/v1\nkind: Deployment\n", "a Kubernetes manifest"),
+            ("apiVersion: v1\nkind: Service\nspec: {ports: [{port: 80}]}\n", "a Kubernetes manifest"),
             ("services:\n  web:\n    image: nginx\n", "a Compose file"),
             ("{\"Job\": {\"TaskGroups\": [{\"Count\": 2}]}}", "a Nomad job"),
             (
                 "# An application\nspin_manifest_version = 2\n\n[application]\nname = \"a\"\n",
-                "an application of Spin",
+                "a Spin application",
             ),
             ("job \"docs\" {\n  datacenters = [\"dc1\"]\n}\n", "a Nomad job"),
             ("# syntax=docker/dockerfile:1\nFROM rust:1\nRUN x: y\n", "a Dockerfile"),
-            ("[package]\nname = \"a\"\n", "a manifest of Cargo"),
+            ("[package]\nname = \"a\"\n", "a Cargo manifest"),
             ("<!DOCTYPE html>\n<html lang=\"en\">\n", "a web page"),
         ] {
             assert!(
-                said(text).starts_with(&format!("manifest: this is {name}, and no")),
+                detection_message(text).starts_with(&format!("manifest: this is {name}, not an")),
                 "{text}: {}",
-                said(text)
+                detection_message(text)
             );
         }
     }
 
     #[test]
-    fn ours_is_not_taken_for_another_one() {
+    fn orbweave_manifest_is_not_mistaken_for_a_foreign_one() {
         for text in [
             "apiVersion: orbweave.dev/v1alpha1\nkind: Deployment\n",
             "apiVersion: v1\nkind: Service\nspec: {component: a.wasm}\n",
@@ -231,7 +234,7 @@ mod tests {
             "hello",
             "",
         ] {
-            assert_eq!(said(text), "", "{text}");
+            assert_eq!(detection_message(text), "", "{text}");
         }
     }
 }

@@ -1,10 +1,10 @@
-//! The host of a route, as requests name it.
+//! Parses the host name of a route.
 
 use super::field::HOST_BYTES_MAX;
 use orbweave_model::WorkloadName;
 use std::str::FromStr;
 
-/// A host name, without a port: in small letters, and in the ASCII form of an international name.
+/// A host name without a port, in lower case. International names are converted to their ASCII form.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HostName(pub String);
 
@@ -13,25 +13,25 @@ impl FromStr for HostName {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let shown: String = text.chars().take(80).collect();
-        let instead = |what: &str, host: &str| Err(format!("{shown:?} has {what}: write {host}"));
+        let reject = |problem: &str, host: &str| Err(format!("{shown:?} has {problem}: write {host}"));
         if let Some((_, rest)) = text.split_once("://") {
             let host = rest.split(['/', ':']).next().unwrap_or_default();
-            return instead("a scheme", host);
+            return reject("a scheme", host);
         }
         if let Some((host, _)) = text.split_once('/') {
-            return instead("a path", &format!("{host}, and the path into `path`"));
+            return reject("a path", &format!("{host}, and put the path in `path`"));
         }
         if let Some((host, port)) = text.split_once(':')
             && !port.is_empty()
             && port.bytes().all(|b| b.is_ascii_digit())
         {
-            return instead("a port", host);
+            return reject("a port", host);
         }
         if let Some(host) = text.strip_suffix('.') {
-            return instead("a dot at its end", host);
+            return reject("a trailing dot", host);
         }
         if text.starts_with('*') {
-            return instead("a wildcard", "each host in a route of its own, or leave `host` out for any");
+            return reject("a wildcard", "a separate route for each host, or omit `host` to match any host");
         }
         let name = match text.is_ascii() {
             true => text.to_ascii_lowercase(),
@@ -43,8 +43,8 @@ impl FromStr for HostName {
             Ok(Self(name))
         } else {
             Err(format!(
-                "{shown:?} is no host name: labels of letters, digits and '-' with '.' between, at most \
-                 {HOST_BYTES_MAX} bytes, no port"
+                "{shown:?} is not a valid host name: use labels of letters, digits and '-', separated by \
+                 '.', with at most {HOST_BYTES_MAX} bytes and no port"
             ))
         }
     }
@@ -55,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_is_the_same_in_any_letters() {
+    fn host_names_are_normalized_to_lower_case_ascii() {
         for (text, name) in [
             ("hello.mesh", "hello.mesh"),
             ("Hello.Mesh", "hello.mesh"),
@@ -70,14 +70,14 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_belong_to_it_is_named_with_what_to_write() {
-        for (text, said) in [
-            ("hello.mesh.", "\"hello.mesh.\" has a dot at its end: write hello.mesh"),
+    fn invalid_host_names_are_reported_with_a_fix() {
+        for (text, expected) in [
+            ("hello.mesh.", "\"hello.mesh.\" has a trailing dot: write hello.mesh"),
             ("hello.mesh:8080", "\"hello.mesh:8080\" has a port: write hello.mesh"),
             ("https://hello.mesh:8080/a", "\"https://hello.mesh:8080/a\" has a scheme: write hello.mesh"),
-            ("hello.mesh/a", "\"hello.mesh/a\" has a path: write hello.mesh, and the path into `path`"),
+            ("hello.mesh/a", "\"hello.mesh/a\" has a path: write hello.mesh, and put the path in `path`"),
         ] {
-            assert_eq!(text.parse::<HostName>(), Err(said.to_owned()));
+            assert_eq!(text.parse::<HostName>(), Err(expected.to_owned()));
         }
         assert!("*.mesh".parse::<HostName>().unwrap_err().contains("wildcard"));
         for text in

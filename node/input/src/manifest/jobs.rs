@@ -1,4 +1,4 @@
-//! Jobs in one manifest, some of which read what others write.
+//! Jobs manifests, which describe several jobs that can read each other's output.
 
 use super::error::ManifestError;
 use super::field::{self, EnvValue};
@@ -16,111 +16,112 @@ use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::time::Duration;
 
-/// How often a task that failed may be run again.
+/// Maximum number of retries of a failed task.
 pub const RETRIES_MAX: u32 = 100;
 
-/// Jobs that are handed in together.
+/// A group of jobs that are submitted together.
 #[derive(Debug, Clone, PartialEq, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Jobs {
-    /// The version of this format.
+    /// The version of the manifest format.
     pub api_version: ApiVersion,
-    /// What is described.
+    /// The kind of manifest.
     pub kind: JobsKind,
-    /// What they are called.
+    /// The name of the group of jobs.
     pub metadata: JobsName,
-    /// What they are.
+    /// The specification of the jobs.
     pub spec: JobsSpec,
 }
 
-/// The kind of this manifest.
+/// The kind of a jobs manifest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, JsonSchema)]
 #[schemars(inline)]
 pub enum JobsKind {
-    /// Components that run to their end.
+    /// Components that run to completion.
     Jobs,
 }
 
-/// What the jobs of a manifest are called.
+/// The metadata of a jobs manifest.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct JobsName {
-    /// The first part of each job's name: lower-case letters, digits and '-'.
+    /// The prefix of each job's name: lower-case letters, digits and '-'.
     #[serde(deserialize_with = "field::parsed")]
     #[schemars(with = "String", regex(pattern = field::NAME_PATTERN), length(min = 1, max = limit::NAME_BYTES_MAX))]
     pub name: WorkloadName,
 }
 
-/// What the jobs of a manifest are.
+/// The specification of a manifest's jobs.
 #[derive(Debug, Clone, PartialEq, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct JobsSpec {
-    /// The jobs by name. Each is called `NAME-JOB` in the mesh; within the manifest the short name
-    /// is enough.
+    /// The jobs, by name. Each is called `NAME-JOB` in the mesh. Jobs of the same manifest can refer to each
+    /// other by `JOB` alone.
     #[serde(deserialize_with = "jobs")]
     #[schemars(with = "BTreeMap<String, Job>", extend("minProperties" = 1, "maxProperties" = field::COMPONENTS_MAX))]
     pub jobs: BTreeMap<WorkloadName, Job>,
 }
 
-/// A component that runs to its end, once for each task. Its tasks are one of: the files of
-/// `input`, the lines of `lines`, those of the job in `from`, or `tasks` without input.
+/// A component that runs to completion once per task. There is one task for each file in `input`, each line
+/// in `lines` or each task of the job in `from`. Alternatively, `tasks` sets a number of tasks without input.
 #[derive(Debug, Clone, PartialEq, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Job {
-    /// The program: a `.wasm` file, relative to the manifest, or an image in a registry.
+    /// The program: a `.wasm` file relative to the manifest, or an image in a registry.
     pub component: PathBuf,
-    /// Arguments of every task.
+    /// The arguments passed to every task.
     #[serde(default)]
     pub args: Vec<String>,
-    /// Environment variables of every task.
+    /// The environment variables of every task.
     #[serde(default, deserialize_with = "field::environment")]
     #[schemars(extend("maxProperties" = field::ENV_MAX))]
     pub env: BTreeMap<String, EnvValue>,
-    /// Files, relative to the manifest, of which each is the standard input of a task; a folder
-    /// stands for the files in it, by name.
+    /// Input files, relative to the manifest. Each is the standard input of one task. A directory is expanded
+    /// to its files, sorted by name.
     #[serde(default)]
     pub input: Vec<PathBuf>,
-    /// A file of which each line is the standard input of a task.
+    /// A file in which each line is the standard input of one task.
     #[serde(default)]
     pub lines: Option<PathBuf>,
-    /// How many tasks run without input; with `from` it can only be 1: that one reads all.
+    /// The number of tasks to run without input. With `from`, the only allowed value is 1, and that task
+    /// reads all of the other job's output.
     #[serde(default, deserialize_with = "tasks")]
     #[schemars(range(min = 1))]
     pub tasks: Option<u32>,
-    /// The job whose output these tasks read, of this manifest or any other in the mesh.
+    /// The job whose output the tasks read. It can be in this manifest or any other job in the mesh.
     #[serde(default, deserialize_with = "field::parsed_option")]
     #[schemars(with = "Option<String>", regex(pattern = field::NAME_PATTERN), length(min = 1, max = limit::NAME_BYTES_MAX))]
     pub from: Option<WorkloadName>,
-    /// Conditions on the labels of nodes that may run it, which all must hold.
+    /// Label conditions that a node must all meet to run the job.
     #[serde(default, deserialize_with = "field::requires")]
     #[schemars(with = "Vec<String>", length(max = limit::SELECTOR_TERMS_MAX))]
     pub requires: Selector,
-    /// What one task takes.
+    /// The resources that each task requires.
     #[serde(default)]
     pub resources: TaskNeed,
-    /// What a task may write to each of its outputs, up to 64Gi; if it is not said 1Gi, and as much
-    /// for all tasks of a lot together.
+    /// The maximum size of each output of a task, up to 64Gi. By default the limit is 1Gi, which also applies
+    /// to all tasks of a batch together.
     #[serde(default, deserialize_with = "field::parsed_option")]
     #[schemars(schema_with = "field::memory_schema")]
     pub max_output: Option<MaxOutput>,
-    /// What the tasks may use of the world outside the mesh.
-    #[serde(default, deserialize_with = "super::uses::of_job")]
+    /// The external resources that the tasks may use.
+    #[serde(default, deserialize_with = "super::uses::deserialize_for_job")]
     pub uses: Uses,
-    /// The longest that a task may run.
-    #[serde(default = "ten_minutes", deserialize_with = "field::parsed")]
+    /// The maximum run time of a task.
+    #[serde(default = "default_task_time", deserialize_with = "field::parsed")]
     #[schemars(schema_with = "field::span_schema")]
     pub time: Span,
-    /// Nothing of it begins later than this after it was handed in.
-    #[serde(default = "a_day", deserialize_with = "field::parsed")]
+    /// The time after submission beyond which no task of the job is started.
+    #[serde(default = "default_deadline", deserialize_with = "field::parsed")]
     #[schemars(schema_with = "field::span_schema")]
     pub deadline: Span,
-    /// How often a task that failed is run again.
+    /// The number of times that a failed task is retried.
     #[serde(default, deserialize_with = "retries")]
     #[schemars(range(max = RETRIES_MAX))]
     pub retries: u32,
 }
 
-/// Bytes that a task may write to each of its outputs.
+/// The maximum number of bytes that a task may write to each of its outputs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct MaxOutput(pub u64);
 
@@ -137,23 +138,23 @@ impl FromStr for MaxOutput {
     }
 }
 
-fn ten_minutes() -> Span {
+fn default_task_time() -> Span {
     Span(Duration::from_secs(600))
 }
 
-fn a_day() -> Span {
+fn default_deadline() -> Span {
     Span(Duration::from_secs(86_400))
 }
 
-/// What one task takes while it runs.
+/// The resources that a task requires while it runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct TaskNeed {
-    /// Processor time: cores (`2`, `0.5`) or thousandths of one (`500m`).
+    /// CPU, in cores (`2`, `0.5`) or millicores (`500m`).
     #[serde(deserialize_with = "field::parsed")]
     #[schemars(schema_with = "field::thousandths_schema")]
     pub cpu: Cpu,
-    /// Memory: bytes with a unit, such as `64Mi`.
+    /// Memory, in bytes with a unit, such as `64Mi`.
     #[serde(deserialize_with = "field::parsed")]
     #[schemars(schema_with = "field::memory_schema")]
     pub memory: Memory,
@@ -181,52 +182,52 @@ fn tasks<'de, D: Deserializer<'de>>(d: D) -> Result<Option<u32>, D::Error> {
     Ok(Option::<Tasks>::deserialize(d)?.map(|tasks| tasks.0))
 }
 
-/// A job that does not contradict itself; checked by itself, so that the error names its line.
-struct Consistent(Job);
+/// A job whose fields are consistent. Each job is validated separately, so that an error points to its line.
+struct ValidatedJob(Job);
 
-impl<'de> Deserialize<'de> for Consistent {
+impl<'de> Deserialize<'de> for ValidatedJob {
     fn deserialize<D: Deserializer<'de>>(d: D) -> Result<Self, D::Error> {
         let job = Job::deserialize(d)?;
-        match job.flaw() {
-            Some(flaw) => Err(D::Error::custom(flaw)),
+        match job.field_conflict() {
+            Some(conflict) => Err(D::Error::custom(conflict)),
             None => Ok(Self(job)),
         }
     }
 }
 
 fn jobs<'de, D: Deserializer<'de>>(d: D) -> Result<BTreeMap<WorkloadName, Job>, D::Error> {
-    let jobs = BTreeMap::<WorkloadName, Consistent>::deserialize(d)?;
+    let jobs = BTreeMap::<WorkloadName, ValidatedJob>::deserialize(d)?;
     match jobs.len() {
         1..=field::COMPONENTS_MAX => Ok(jobs.into_iter().map(|(name, job)| (name, job.0)).collect()),
-        n => Err(D::Error::custom(format!("{n} jobs; 1 to {} may be", field::COMPONENTS_MAX))),
+        n => Err(D::Error::custom(format!("must have 1 to {} jobs, but has {n}", field::COMPONENTS_MAX))),
     }
 }
 
 impl Job {
-    /// The same with its paths relative to a folder.
-    pub fn within(&self, folder: &Path) -> Self {
-        // As an input, `-` is standard input on the command line alone: several jobs could not share it.
-        let file =
-            |path: &PathBuf| if path == Path::new("-") { folder.join("./-") } else { folder.join(path) };
+    /// Returns a copy of the job with its paths resolved against `dir`.
+    pub fn within(&self, dir: &Path) -> Self {
+        // `-` means standard input only on the command line, because several jobs could not share it.
+        let file = |path: &PathBuf| if path == Path::new("-") { dir.join("./-") } else { dir.join(path) };
         Self {
-            component: source::within(folder, &self.component),
+            component: source::within(dir, &self.component),
             input: self.input.iter().map(file).collect(),
-            lines: self.lines.as_ref().map(|path| folder.join(path)),
+            lines: self.lines.as_ref().map(|path| dir.join(path)),
             ..self.clone()
         }
     }
 
-    /// What contradicts itself, in words.
-    fn flaw(&self) -> Option<&'static str> {
+    /// Returns an error message if the job's fields conflict.
+    fn field_conflict(&self) -> Option<&'static str> {
         let sources = [!self.input.is_empty(), self.lines.is_some(), self.from.is_some()];
         let sources = sources.into_iter().filter(|given| *given).count();
         match self.tasks {
-            _ if sources > 1 => Some("tasks have one source: `input`, `lines` or `from`"),
+            _ if sources > 1 => Some("tasks can have only one source: `input`, `lines` or `from`"),
             Some(_) if !self.input.is_empty() || self.lines.is_some() => {
-                Some("with `input` or `lines` there are as many tasks as files or lines: leave `tasks`")
+                Some("with `input` or `lines`, there is one task per file or line: remove `tasks`")
             }
             Some(2..) if self.from.is_some() => Some(
-                "with `from` there are as many tasks as that job has, or with `tasks: 1` one that reads all",
+                "with `from`, the job has as many tasks as the source job, or with `tasks: 1` a single task \
+                 that reads all output",
             ),
             _ => None,
         }
@@ -234,42 +235,45 @@ impl Job {
 }
 
 impl Jobs {
-    /// Each job under its full name, behind the one whose output it reads. `name` stands in the
-    /// place of the manifest's.
+    /// Returns the jobs with their full names, ordered so that each follows the job whose output it reads.
+    /// `name` overrides the manifest's name.
     pub fn in_order(self, name: Option<WorkloadName>) -> Result<Vec<(WorkloadName, Job)>, ManifestError> {
         let prefix = name.unwrap_or(self.metadata.name);
-        let full = |part: &WorkloadName| {
-            let name = format!("{prefix}-{part}");
+        let full_name = |short_name: &WorkloadName| {
+            let name = format!("{prefix}-{short_name}");
             name.parse::<WorkloadName>().map_err(|_| {
                 let max = limit::NAME_BYTES_MAX;
                 ManifestError::new(format!("{name} is too long for the name of a job: at most {max} bytes"))
                     .help("shorten the name of the manifest or of the job")
             })
         };
-        let (mut left, mut ordered) = (self.spec.jobs, Vec::new());
-        while !left.is_empty() {
-            let reads_none_left = |job: &Job| job.from.as_ref().is_none_or(|from| !left.contains_key(from));
-            let ready: Vec<WorkloadName> =
-                left.iter().filter(|(_, job)| reads_none_left(job)).map(|(part, _)| part.clone()).collect();
+        let (mut remaining, mut ordered) = (self.spec.jobs, Vec::new());
+        while !remaining.is_empty() {
+            let is_ready = |job: &Job| job.from.as_ref().is_none_or(|from| !remaining.contains_key(from));
+            let ready: Vec<WorkloadName> = remaining
+                .iter()
+                .filter(|(_, job)| is_ready(job))
+                .map(|(short_name, _)| short_name.clone())
+                .collect();
             if ready.is_empty() {
-                let names: Vec<&str> = left.keys().map(WorkloadName::as_str).collect();
+                let names: Vec<&str> = remaining.keys().map(WorkloadName::as_str).collect();
                 let names = names.join(", ");
                 return Err(ManifestError::new(format!(
-                    "each of the jobs {names} waits for another one of them"
+                    "the jobs {names} are blocked by a dependency cycle"
                 ))
-                .help("let one of them read from none of the others"));
+                .help("change `from` so that one of them does not read from the others"));
             }
-            for part in ready {
-                let Some(job) = left.remove(&part) else { continue };
-                ordered.push((part, job));
+            for short_name in ready {
+                let Some(job) = remaining.remove(&short_name) else { continue };
+                ordered.push((short_name, job));
             }
         }
-        let names: Vec<WorkloadName> = ordered.iter().map(|(part, _)| part.clone()).collect();
-        let renamed = |(part, mut job): (WorkloadName, Job)| {
+        let names: Vec<WorkloadName> = ordered.iter().map(|(short_name, _)| short_name.clone()).collect();
+        let renamed = |(short_name, mut job): (WorkloadName, Job)| {
             if let Some(from) = job.from.as_mut().filter(|from| names.contains(from)) {
-                *from = full(from)?;
+                *from = full_name(from)?;
             }
-            Ok((full(&part)?, job))
+            Ok((full_name(&short_name)?, job))
         };
         ordered.into_iter().map(renamed).collect()
     }
@@ -297,7 +301,7 @@ spec:
     }
 
     #[test]
-    fn a_job_comes_behind_the_one_that_it_reads() {
+    fn job_is_ordered_after_the_job_it_reads_from() {
         let jobs = parse_yaml::<Jobs>(PHOTOS).unwrap();
         let named = jobs.clone().in_order(Some("sunday".parse().unwrap())).unwrap();
         assert_eq!(named[0].0.as_str(), "sunday-other");
@@ -322,16 +326,16 @@ spec:
     }
 
     #[test]
-    fn what_contradicts_itself_is_refused_with_its_place() {
-        let with = |before: &str, after: &str| error(&PHOTOS.replace(before, after));
-        let said = with("input: [raw]", "from: count");
-        assert!(said.contains("count, labels, small waits for another one"), "{said}");
-        let said = with("input: [raw]", "input: [raw], tasks: 3");
-        assert!(said.starts_with("manifest:8:") && said.contains("leave `tasks`"), "{said}");
-        assert!(with("tasks: 1", "tasks: 2").contains("one that reads all"));
-        assert!(with("input: [raw]", "input: [raw], lines: x").contains("one source"));
-        assert!(with("maxOutput: 4Gi", "maxOutput: 65Gi").contains("(64Gi) to an output, not 65Gi"));
-        assert!(with("retries: 2", "retries: 101").contains("0 to 100 are allowed"));
-        assert!(with("photos }", &format!("{} }}", "x".repeat(60))).contains("too long for the name"));
+    fn inconsistent_jobs_are_rejected_with_a_position() {
+        let error_with = |before: &str, after: &str| error(&PHOTOS.replace(before, after));
+        let message = error_with("input: [raw]", "from: count");
+        assert!(message.contains("count, labels, small are blocked by a dependency cycle"), "{message}");
+        let message = error_with("input: [raw]", "input: [raw], tasks: 3");
+        assert!(message.starts_with("manifest:8:") && message.contains("remove `tasks`"), "{message}");
+        assert!(error_with("tasks: 1", "tasks: 2").contains("a single task that reads all"));
+        assert!(error_with("input: [raw]", "input: [raw], lines: x").contains("one source"));
+        assert!(error_with("maxOutput: 4Gi", "maxOutput: 65Gi").contains("(64Gi) to an output, not 65Gi"));
+        assert!(error_with("retries: 2", "retries: 101").contains("0 to 100 are allowed"));
+        assert!(error_with("photos }", &format!("{} }}", "x".repeat(60))).contains("too long for the name"));
     }
 }

@@ -1,4 +1,4 @@
-//! What the links of a mesh are like whose nodes live under emulated ones: one file for all of them.
+//! Parses links files, which configure the emulated network links of all nodes in a mesh.
 
 use super::contacts::{self, Time};
 use super::error::ManifestError;
@@ -11,12 +11,12 @@ use serde::{Deserialize, Deserializer};
 use std::path::Path;
 use std::sync::Arc;
 
-const START: &str = "write start = 2026-11-27T20:15:00Z";
+const START_HELP: &str = "write start = 2026-11-27T20:15:00Z";
 
-/// Reads a file of links: TOML if its name says so, and YAML otherwise.
+/// Reads a links file, as TOML if its extension is `.toml` and as YAML otherwise.
 pub fn read(path: &Path) -> Result<Plan, ManifestError> {
     let is_toml = path.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("toml"));
-    read_file(path, |text| plan_of(if is_toml { toml_tree::parse(text) } else { tree::parse(text) }?))
+    read_file(path, |text| plan_from_tree(if is_toml { toml_tree::parse(text) } else { tree::parse(text) }?))
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -30,7 +30,7 @@ struct LinksFile {
     weather: WeatherLine,
     default: LinkLine,
     link: Vec<LinkLine>,
-    // Read apart: each says what a file of contacts does.
+    // Parsed separately, because each item has the fields of a contacts file.
     hosts: Option<IgnoredAny>,
 }
 
@@ -38,40 +38,43 @@ fn speed<'de, D: Deserializer<'de>>(d: D) -> Result<Option<u32>, D::Error> {
     field::number(d, 1, SPEED_MAX).map(Some)
 }
 
-fn plan_of(mut tree: Node) -> Result<Plan, ManifestError> {
+fn plan_from_tree(mut tree: Node) -> Result<Plan, ManifestError> {
     let places = match tree.take("hosts") {
-        Some(hosts) => places(hosts)?,
+        Some(hosts) => parse_hosts(hosts)?,
         None => Vec::new(),
     };
     let file: LinksFile = de::from_node(&tree)?;
     if let Some(node) = tree.get("weather") {
-        placed(file.weather.check(), node).map_err(|error| error.within("weather", node.place))?;
+        locate_error(file.weather.check(), node).map_err(|error| error.in_field("weather", node.place))?;
     }
-    let check = |line: &LinkLine, node: &Node, of_all: bool| {
-        placed(line.check(), node)?;
+    let check = |line: &LinkLine, node: &Node, is_default: bool| {
+        locate_error(line.check(), node)?;
         let has_times = line.contacts.as_ref().is_some_and(|all| !all.is_empty()) && line.every_ms.is_none();
         if has_times && file.start.is_none() {
-            let why = "these times count from `start`, and there is none".to_owned();
-            let help = format!("{START}, or every-ms here for contacts that come again and again");
-            return placed(Err(("contacts", why)), node).map_err(|error| error.help(help));
+            let reason = "these times are relative to `start`, which is not set".to_owned();
+            let help = format!("{START_HELP}, or set every-ms here for recurring contacts");
+            return locate_error(Err(("contacts", reason)), node).map_err(|error| error.help(help));
         }
-        match (of_all, line.names_nodes()) {
-            (true, true) => Err(ManifestError::new("it is about all links, and names nodes")
-                .help("write what is about some of them under `link`")),
-            (false, false) => Err(ManifestError::new("it names no node")
+        match (is_default, line.names_nodes()) {
+            (true, true) => {
+                Err(ManifestError::new("this section applies to all links and must not name nodes")
+                    .help("put settings for specific links under `link`"))
+            }
+            (false, false) => Err(ManifestError::new("the link specifies no nodes")
                 .help("write between = [\"a\", \"b\"], or from = [\"a\"] and to = [\"b\"]")),
             _ => Ok(()),
         }
     };
     if let Some(node) = tree.get("default") {
-        check(&file.default, node, true).map_err(|error| error.within("default", node.place))?;
+        check(&file.default, node, true).map_err(|error| error.in_field("default", node.place))?;
     }
     for (i, (line, node)) in file.link.iter().zip(tree.items("link")).enumerate() {
-        check(line, node, false).map_err(|error| error.of_item("link", i, node.place))?;
+        check(line, node, false).map_err(|error| error.in_list_item("link", i, node.place))?;
     }
     if let (Some(2..), None, Some(node)) = (file.speed, file.start, tree.get("speed")) {
-        let error = ManifestError::new("the sky turns faster from `start` on, and there is none").help(START);
-        return Err(error.within("speed", node.place));
+        let error = ManifestError::new("accelerated orbital time requires `start`, which is not set")
+            .help(START_HELP);
+        return Err(error.in_field("speed", node.place));
     }
     Ok(Plan {
         seed: file.seed,
@@ -84,36 +87,36 @@ fn plan_of(mut tree: Node) -> Result<Plan, ManifestError> {
     })
 }
 
-/// The error with the place of its field.
-fn placed(checked: Checked, node: &Node) -> Result<(), ManifestError> {
-    checked.map_err(|(field, why)| {
+/// Converts a validation error into a [`ManifestError`] at the position of its field.
+fn locate_error(checked: Checked, node: &Node) -> Result<(), ManifestError> {
+    checked.map_err(|(field, reason)| {
         let place = node.get(field).map_or(node.place, |value| value.place);
-        ManifestError::new(why).within(field, place)
+        ManifestError::new(reason).in_field(field, place)
     })
 }
 
-/// Where nodes are.
-fn places(hosts: Node) -> Result<Vec<(String, Body)>, ManifestError> {
+/// Parses `hosts`, which gives the orbit or site of each named node.
+fn parse_hosts(hosts: Node) -> Result<Vec<(String, Body)>, ManifestError> {
     let Value::List(items) = hosts.value else {
-        return Err(ManifestError::new("must be a list").within("hosts", hosts.place));
+        return Err(ManifestError::new("must be a list").in_field("hosts", hosts.place));
     };
     let place = |(i, mut node): (usize, Node)| {
         let place = node.place;
-        body(&mut node).map_err(|error| error.of_item("hosts", i, place))
+        parse_host(&mut node).map_err(|error| error.in_list_item("hosts", i, place))
     };
     items.into_iter().enumerate().map(place).collect()
 }
 
-fn body(host: &mut Node) -> Result<(String, Body), ManifestError> {
+fn parse_host(host: &mut Node) -> Result<(String, Body), ManifestError> {
     let name = host.take("name").and_then(|name| name.text().map(str::to_owned));
     let name = name.ok_or_else(|| {
-        ManifestError::new("the field `name` is missing").help("it is a node's name, or its id")
+        ManifestError::new("the field `name` is missing").help("set it to a node's name or id")
     })?;
-    let chart = contacts::of_tree(host)?.chart(&name).map_err(ManifestError::new)?;
+    let chart = contacts::from_tree(host)?.chart(&name).map_err(ManifestError::new)?;
     match (chart.satellite, chart.station) {
         (Some(satellite), _) => Ok((name, Body::Satellite(Arc::new(satellite)))),
         (None, Some(station)) => Ok((name, Body::Station(Arc::new(station)))),
-        (None, None) => Err(ManifestError::new("a table of passes is about no link in particular")
+        (None, None) => Err(ManifestError::new("a list of passes does not identify a link")
             .help("write a `link` with these contacts")),
     }
 }
@@ -153,13 +156,13 @@ hosts:
     site: { latitude: 47.37, longitude: 8.54, altitudeM: 408.5, minElevation: 10 }
 "#;
 
-    fn toml(text: &str) -> Result<Plan, ManifestError> {
-        toml_tree::parse(text).and_then(plan_of)
+    fn parse_toml(text: &str) -> Result<Plan, ManifestError> {
+        toml_tree::parse(text).and_then(plan_from_tree)
     }
 
     #[test]
-    fn toml_and_yaml_say_the_same() {
-        let (plan, other) = (toml(TOML).unwrap(), tree::parse(YAML).and_then(plan_of).unwrap());
+    fn toml_and_yaml_yield_the_same_plan() {
+        let (plan, other) = (parse_toml(TOML).unwrap(), tree::parse(YAML).and_then(plan_from_tree).unwrap());
         assert_eq!(format!("{plan:?}"), format!("{other:?}"));
         assert_eq!((plan.start.to_string().as_str(), plan.speed), ("2026-11-27 20:15:00", 60));
         assert_eq!((plan.default.class, plan.default.delay_ms), (Some(Class::Wan), Some(1_500)));
@@ -168,31 +171,46 @@ hosts:
     }
 
     #[test]
-    fn a_mistake_is_named_by_its_line_its_field_and_what_was_meant() {
-        let said = |from: &str, to: &str| {
+    fn errors_give_the_line_field_and_a_suggestion() {
+        let error_with = |from: &str, to: &str| {
             let text = TOML.replace(from, to);
             assert_ne!(text, TOML, "{from}");
-            toml(&text).unwrap_err().to_string()
+            parse_toml(&text).unwrap_err().to_string()
         };
         assert_eq!(
-            said("loss-ppm", "los-ppm"),
+            error_with("loss-ppm", "los-ppm"),
             "manifest:11:1: link[0]: unknown field `los-ppm`; did you mean `loss-ppm`?"
         );
         assert_eq!(
-            said("\"wan\"", "\"wam\""),
-            "manifest:6:9: default.class: \"wam\" is not known here; did you mean `wan`?"
+            error_with("\"wan\"", "\"wam\""),
+            "manifest:6:9: default.class: unknown value \"wam\"; did you mean `wan`?"
         );
-        assert_eq!(said("20_000", "2_000_000"), "manifest:11:12: link[0].loss-ppm: 2000000 of a million");
-        assert!(said("1_500", "\"fast\"").contains("default.delay-ms: must be a whole number, but \"fast\""));
+        assert_eq!(
+            error_with("20_000", "2_000_000"),
+            "manifest:11:12: link[0].loss-ppm: 2000000 of a million"
+        );
         assert!(
-            said("to-ms = 30_000", "to-ms = 0").contains("link[0].contacts: one from 0 to 0 ms ends before")
+            error_with("1_500", "\"fast\"")
+                .contains("default.delay-ms: must be a whole number, but \"fast\"")
         );
-        assert!(said("start = 2026-11-27T20:15:00Z", "").contains("these times count from `start`"));
-        assert!(said("between = [\"ground\", \"rover\"]", "").contains("link[0]: it names no node"));
-        assert!(said("delay-ms", "from = [\"a\"]\ndelay-ms").contains("default: it is about all links"));
-        assert!(said("speed = 60", "speed = 0").contains("speed: 0 is out of bounds: 1 to 1000"));
-        assert!(said("latitude = 47.37", "latitude = 97").contains("manifest:16:8: hosts[0].site"));
-        assert!(said("site =", "sit =").contains("did you mean `site`?"));
-        assert!(said("[default]", "[default").contains("manifest:5:"));
+        assert!(
+            error_with("to-ms = 30_000", "to-ms = 0")
+                .contains("link[0].contacts: one from 0 to 0 ms ends before")
+        );
+        assert!(
+            error_with("start = 2026-11-27T20:15:00Z", "").contains("these times are relative to `start`")
+        );
+        assert!(
+            error_with("between = [\"ground\", \"rover\"]", "")
+                .contains("link[0]: the link specifies no nodes")
+        );
+        assert!(
+            error_with("delay-ms", "from = [\"a\"]\ndelay-ms")
+                .contains("default: this section applies to all links")
+        );
+        assert!(error_with("speed = 60", "speed = 0").contains("speed: 0 is out of bounds: 1 to 1000"));
+        assert!(error_with("latitude = 47.37", "latitude = 97").contains("manifest:16:8: hosts[0].site"));
+        assert!(error_with("site =", "sit =").contains("did you mean `site`?"));
+        assert!(error_with("[default]", "[default").contains("manifest:5:"));
     }
 }

@@ -1,19 +1,19 @@
-//! The topics that a manifest names: its `messages`.
+//! The `messages` section of a manifest, which lists topics.
 
 use super::field;
 use orbweave_core::messages::{FILTERS_MAX, TOPIC_BYTES_MAX, TopicFilter, Topics};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-/// Visible ASCII, for the schema.
+/// JSON Schema pattern for a topic: visible ASCII characters.
 const TOPIC_PATTERN: &str = "^[!-~]+$";
 
-/// Topics of messages: words with points between them, such as `orders.new`. `*` stands for any one
-/// word, and `>` at the end for one or more.
+/// The topics that a workload publishes and subscribes to. A topic is a sequence of dot-separated words, such
+/// as `orders.new`. `*` matches any one word, and a trailing `>` matches one or more words.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct Messages {
-    /// Where the component may publish.
+    /// The topics that the component may publish to.
     #[serde(deserialize_with = "field::topics")]
     #[schemars(
         with = "Vec<String>",
@@ -21,7 +21,7 @@ pub struct Messages {
         inner(regex(pattern = TOPIC_PATTERN), length(min = 1, max = TOPIC_BYTES_MAX))
     )]
     pub publish: Vec<TopicFilter>,
-    /// Of what one of its replicas gets each message.
+    /// The topics that the workload subscribes to. Each message is delivered to one of its replicas.
     #[serde(deserialize_with = "field::topics")]
     #[schemars(
         with = "Vec<String>",
@@ -32,12 +32,13 @@ pub struct Messages {
 }
 
 impl Messages {
-    /// Whether it names no topic.
+    /// Returns whether no topics are listed.
     pub fn is_empty(&self) -> bool {
         self.publish.is_empty() && self.subscribe.is_empty()
     }
 
-    /// As the mesh agrees on them; none where none are named.
+    /// Converts the topics into the form that is stored in the workload's record. Returns `None` if there are
+    /// none.
     pub fn as_agreed(&self) -> Option<Topics> {
         let mut topics = Topics::default();
         (topics.publishes, topics.subscribes) = (self.publish.clone(), self.subscribe.clone());
@@ -51,19 +52,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn topics_are_read_as_they_are_written_and_a_wrong_one_is_named_by_its_place() {
+    fn topics_are_parsed_and_invalid_ones_are_reported_with_a_position() {
         let messages: Messages =
             parse_yaml("publish: [orders.new]\nsubscribe: [\"*.new\", orders.*, orders.>]\n").unwrap();
         let topics = messages.as_agreed().unwrap();
         assert_eq!(topics.publishes, ["orders.new".parse().unwrap()]);
         assert_eq!(topics.subscribes.len(), 3);
         assert_eq!(parse_yaml::<Messages>("{}").unwrap().as_agreed(), None);
-        let wrong = |text: &str| parse_yaml::<Messages>(text).unwrap_err().to_string();
-        let error = wrong("publish: [orders.new, \"orders..old\"]");
+        let parse_error = |text: &str| parse_yaml::<Messages>(text).unwrap_err().to_string();
+        let error = parse_error("publish: [orders.new, \"orders..old\"]");
         assert!(error.starts_with("manifest:1:23: publish[1]: the topic \"orders..old\" has"), "{error}");
-        let error = wrong("subscribes: [orders.new]");
+        let error = parse_error("subscribes: [orders.new]");
         assert!(error.contains("did you mean `subscribe`?"), "{error}");
         let many = vec!["a"; FILTERS_MAX + 1].join(", ");
-        assert!(wrong(&format!("publish: [{many}]")).contains("65 topics are more than the 64 allowed"));
+        assert!(
+            parse_error(&format!("publish: [{many}]")).contains("too many topics: 65, but the limit is 64")
+        );
     }
 }

@@ -1,11 +1,9 @@
-//! Manifests: YAML in, a workload's specification out.
+//! Parses YAML manifests into workload specifications.
 //!
-//! Unknown fields are errors. Each error names the file, the line and column, the
-//! field, and what to write instead.
+//! Unknown fields are errors. Each error gives the file, line, column and field, and suggests a fix.
 
 mod application;
-mod broken;
-mod characters;
+mod confusables;
 pub mod contacts;
 mod containers;
 mod de;
@@ -20,16 +18,17 @@ pub mod links;
 mod messages;
 mod partition;
 pub mod quantity;
-mod remarks;
 mod replicas;
 mod schema;
 mod secrets;
 mod sharing;
+mod syntax_error;
 mod text;
 mod toml_tree;
 mod tree;
 mod types;
 mod uses;
+mod warnings;
 mod workload;
 
 #[cfg(test)]
@@ -58,25 +57,25 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 use tree::Node;
 
-/// What a file says of one workload, and the folder that its paths are relative to.
+/// One workload of a manifest file, with the directory that its paths are relative to.
 #[derive(Debug)]
 pub struct ManifestFile {
-    /// What it says.
+    /// The parsed manifest.
     pub manifest: Manifest,
-    /// The application that it is part of, where the file describes one.
+    /// The application that the workload belongs to, if the file describes one.
     pub application: Option<WorkloadName>,
-    folder: PathBuf,
+    dir: PathBuf,
     sharing: sharing::Sharing,
 }
 
-/// A file's kind, whatever else it says.
+/// The `kind` field of a manifest. All other fields are ignored.
 #[derive(Deserialize)]
-struct OfKind {
+struct KindField {
     #[serde(default)]
     kind: Option<AnyKind>,
 }
 
-/// All that a file may describe.
+/// All kinds of manifest.
 #[derive(Deserialize, Clone, Copy, PartialEq)]
 enum AnyKind {
     Service,
@@ -84,56 +83,56 @@ enum AnyKind {
     Jobs,
 }
 
-/// Reads the jobs that a file describes, and the folder that their paths are relative to.
+/// Reads a jobs manifest. Returns the jobs and the directory that their paths are relative to.
 pub fn read_jobs(path: &Path) -> Result<(jobs::Jobs, PathBuf), ManifestError> {
-    read_jobs_with(path, None).map(|(jobs, folder, _)| (jobs, folder))
+    read_jobs_with(path, None).map(|(jobs, dir, _)| (jobs, dir))
 }
 
-/// The same with `${NAME}` replaced, where an environment is given, and with remarks upon what is
-/// probably not meant.
+/// Like [`read_jobs`], but expands `${NAME}` if `environment` is given, and also returns warnings about
+/// likely mistakes.
 pub fn read_jobs_with(
     path: &Path,
     environment: Option<&Environment<'_>>,
 ) -> Result<(jobs::Jobs, PathBuf, Vec<ManifestError>), ManifestError> {
-    let (jobs, remarks) = read_manifest(path, environment, |tree| jobs_of(tree))?;
-    Ok((jobs, folder_of(path), remarks))
+    let (jobs, warnings) = read_manifest(path, environment, |tree| parse_jobs(tree))?;
+    Ok((jobs, parent_dir(path), warnings))
 }
 
 impl Manifest {
-    /// Reads a manifest.
+    /// Parses a service manifest.
     pub fn parse(text: &str) -> Result<Self, ManifestError> {
-        broken::minding_indentation(text, |text| {
-            let tree = document(text)?;
-            de::from_node(&tree).map_err(|e| expand::explain(e, &tree))
+        syntax_error::with_indentation_check(text, |text| {
+            let tree = parse_document(text)?;
+            de::from_node(&tree).map_err(|e| expand::add_expand_hint(e, &tree))
         })
     }
 }
 
-/// Reads another file of the same kind: unknown fields are errors, and each error has its
-/// line and its field.
+/// Parses any YAML document by the rules for manifests: unknown fields are errors, and each error gives its
+/// line and field.
 pub fn parse_yaml<T: serde::de::DeserializeOwned>(text: &str) -> Result<T, ManifestError> {
-    broken::minding_indentation(text, |text| de::from_node(&tree::parse(text)?))
+    syntax_error::with_indentation_check(text, |text| de::from_node(&tree::parse(text)?))
 }
 
 impl ManifestFile {
-    /// Reads the workloads that a file describes: one, or those of an application. `-` is
-    /// standard input, with paths relative to the current folder.
+    /// Reads the workloads of a manifest file: one service, or all services of an application. The path `-`
+    /// means standard input, with paths relative to the current directory.
     pub fn read(path: &Path) -> Result<Vec<Self>, ManifestError> {
         Self::read_with(path, None).map(|(files, _)| files)
     }
 
-    /// The same with `${NAME}` replaced, where an environment is given, and with remarks upon what is
-    /// probably not meant.
+    /// Like [`Self::read`], but expands `${NAME}` if `environment` is given, and also returns warnings about
+    /// likely mistakes.
     pub fn read_with(
         path: &Path,
         environment: Option<&Environment<'_>>,
     ) -> Result<(Vec<Self>, Vec<ManifestError>), ManifestError> {
-        let (mut files, remarks) = read_manifest(path, environment, workloads_of)?;
-        files.iter_mut().for_each(|file| file.folder = folder_of(path));
-        Ok((files, remarks))
+        let (mut files, warnings) = read_manifest(path, environment, parse_workloads)?;
+        files.iter_mut().for_each(|file| file.dir = parent_dir(path));
+        Ok((files, warnings))
     }
 
-    /// [`Manifest::options`] with the file's `acrossZones`.
+    /// Returns [`Manifest::options`] with the file's `acrossZones` setting applied.
     #[doc(hidden)]
     pub fn options(&self) -> WorkloadOptions {
         let mut options = self.manifest.options();
@@ -141,100 +140,103 @@ impl ManifestFile {
         options
     }
 
-    /// The shared stores that it uses.
+    /// Returns the shared stores that the workload uses.
     #[doc(hidden)]
     pub fn shared(&self) -> &[SharedUse] {
         &self.sharing.shared
     }
 
-    /// The component's file, or its image in a registry.
+    /// Returns the path of the component's file, or the reference to its image in a registry.
     pub fn component(&self) -> PathBuf {
-        source::within(&self.folder, self.manifest.spec.component.file())
+        source::within(&self.dir, self.manifest.spec.component.file())
     }
 
-    /// The folder that its paths are relative to.
+    /// Returns the directory that the manifest's paths are relative to.
     pub fn folder(&self) -> &Path {
-        &self.folder
+        &self.dir
     }
 
-    /// The release that was signed elsewhere, where the manifest names one.
+    /// Returns the path of the pre-signed release, if the manifest specifies one.
     pub fn release(&self) -> Option<PathBuf> {
-        Some(self.folder.join(self.manifest.spec.component.release()?))
+        Some(self.dir.join(self.manifest.spec.component.release()?))
     }
 }
 
-/// The services of a manifest, with paths relative to the current folder.
-fn workloads_of(tree: &mut Node) -> Result<Vec<ManifestFile>, ManifestError> {
-    let kind = de::from_node::<OfKind>(tree)?.kind;
-    let taken = sharing::take(tree, kind == Some(AnyKind::Application));
+/// Deserializes the services of a manifest, with paths relative to the current directory.
+fn parse_workloads(tree: &mut Node) -> Result<Vec<ManifestFile>, ManifestError> {
+    let kind = de::from_node::<KindField>(tree)?.kind;
+    let sharing_fields = sharing::extract(tree, kind == Some(AnyKind::Application));
     let (application, manifests) = match kind {
         Some(AnyKind::Application) => {
             let application: Application = de::from_node(tree)?;
             (Some(application.metadata.name.clone()), application.services()?)
         }
         Some(AnyKind::Jobs) => {
-            return Err(ManifestError::new("these are jobs").help("hand them in with `orbweave job run -f`"));
+            return Err(ManifestError::new("this manifest describes jobs")
+                .help("submit them with `orbweave job run -f`"));
         }
         Some(AnyKind::Service) | None => (None, vec![de::from_node(tree)?]),
     };
     let file = |mut manifest| {
-        let sharing = sharing::apply(&taken, application.as_ref(), &mut manifest)?;
-        Ok(ManifestFile { manifest, application: application.clone(), folder: PathBuf::new(), sharing })
+        let sharing = sharing::apply(&sharing_fields, application.as_ref(), &mut manifest)?;
+        Ok(ManifestFile { manifest, application: application.clone(), dir: PathBuf::new(), sharing })
     };
     manifests.into_iter().map(file).collect()
 }
 
-/// The jobs of a manifest.
-fn jobs_of(tree: &Node) -> Result<jobs::Jobs, ManifestError> {
-    match de::from_node::<OfKind>(tree)?.kind {
+/// Deserializes the jobs of a manifest.
+fn parse_jobs(tree: &Node) -> Result<jobs::Jobs, ManifestError> {
+    match de::from_node::<KindField>(tree)?.kind {
         Some(AnyKind::Service | AnyKind::Application) => {
-            Err(ManifestError::new("this describes services, and no jobs")
+            Err(ManifestError::new("this manifest describes services, not jobs")
                 .help("deploy it with `orbweave deploy -f`"))
         }
         Some(AnyKind::Jobs) | None => de::from_node(tree),
     }
 }
 
-/// A manifest as a tree, unless it is one of another platform.
-fn document(text: &str) -> Result<Node, ManifestError> {
-    let (tree, next) = tree::parse_first(text).map_err(|error| foreign::of_refused(text).unwrap_or(error))?;
-    let foreign = if tree.text().is_some() { foreign::of_text(text) } else { foreign::of_tree(&tree) };
+/// Parses a manifest into a tree. Fails if it is another platform's manifest or has a second document.
+fn parse_document(text: &str) -> Result<Node, ManifestError> {
+    let (tree, next) =
+        tree::parse_first(text).map_err(|error| foreign::detect_in_rejected_text(text).unwrap_or(error))?;
+    let foreign =
+        if tree.text().is_some() { foreign::detect_in_text(text) } else { foreign::detect_in_tree(&tree) };
     match (foreign, next) {
         (Some(error), _) => Err(error),
-        (None, Some(place)) => Err(tree::second_document(place)),
+        (None, Some(place)) => Err(tree::second_document_error(place)),
         (None, None) => Ok(tree),
     }
 }
 
-/// Reads a manifest's file, and remarks upon what is probably not meant.
+/// Reads a manifest file, and collects warnings about likely mistakes.
 fn read_manifest<T>(
     path: &Path,
     environment: Option<&Environment<'_>>,
     read: fn(&mut Node) -> Result<T, ManifestError>,
 ) -> Result<(T, Vec<ManifestError>), ManifestError> {
     let parse = |text: &str| -> Result<(T, Vec<ManifestError>), ManifestError> {
-        let mut tree = document(text)?;
+        let mut tree = parse_document(text)?;
         match environment {
             Some(environment) => {
                 expand::expand(&mut tree, environment)?;
-                Ok((read(&mut tree)?, remarks::upon(&tree, false)))
+                Ok((read(&mut tree)?, warnings::for_tree(&tree, false)))
             }
             None => {
-                let value = read(&mut tree).map_err(|error| expand::explain(error, &tree))?;
-                Ok((value, remarks::upon(&tree, true)))
+                let value = read(&mut tree).map_err(|error| expand::add_expand_hint(error, &tree))?;
+                Ok((value, warnings::for_tree(&tree, true)))
             }
         }
     };
-    let (value, mut remarks) = read_file(path, |text| broken::minding_indentation(text, parse))?;
-    remarks.iter_mut().for_each(|remark| remark.file = Some(path.to_owned()));
-    Ok((value, remarks))
+    let (value, mut warnings) = read_file(path, |text| syntax_error::with_indentation_check(text, parse))?;
+    warnings.iter_mut().for_each(|warning| warning.file = Some(path.to_owned()));
+    Ok((value, warnings))
 }
 
-fn folder_of(path: &Path) -> PathBuf {
+fn parent_dir(path: &Path) -> PathBuf {
     path.parent().map(Path::to_owned).unwrap_or_default()
 }
 
-/// Reads a file that people write; an error names it.
+/// Reads, decodes and parses a hand-written text file. Errors include its path.
 fn read_file<T>(
     path: &Path,
     parse: impl FnOnce(&str) -> Result<T, ManifestError>,
@@ -249,14 +251,14 @@ fn read_file<T>(
 }
 
 fn read_bytes(path: &Path) -> std::io::Result<Vec<u8>> {
-    // One character more than allowed: the parser then says how much is too much.
-    let bound = (tree::MANIFEST_BYTES_MAX + 1) * text::BYTES_A_CHARACTER_MAX;
+    // Read one character more than the limit, so that the parser reports the excess size.
+    let read_limit = (tree::MANIFEST_BYTES_MAX + 1) * text::BYTES_PER_CHAR_MAX;
     let mut bytes = Vec::new();
-    let bound = u64::try_from(bound).unwrap_or(u64::MAX);
+    let read_limit = u64::try_from(read_limit).unwrap_or(u64::MAX);
     if path == Path::new("-") {
-        std::io::stdin().take(bound).read_to_end(&mut bytes)?;
+        std::io::stdin().take(read_limit).read_to_end(&mut bytes)?;
     } else {
-        std::fs::File::open(path)?.take(bound).read_to_end(&mut bytes)?;
+        std::fs::File::open(path)?.take(read_limit).read_to_end(&mut bytes)?;
     }
     Ok(bytes)
 }

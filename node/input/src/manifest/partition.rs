@@ -1,4 +1,4 @@
-//! What a manifest promises for the time in which the mesh is in pieces: its `partition`.
+//! The `partition` section of a manifest, which specifies a workload's behaviour during a network partition.
 
 use super::field;
 use super::quantity::{QuantityError, Span};
@@ -10,82 +10,85 @@ use serde::Deserialize;
 use serde::de::{Deserializer, Error};
 use std::time::Duration;
 
-/// The shortest of its times: others are missed, and seen again, within seconds.
-const TIME_MIN: Duration = Duration::from_secs(1);
-/// The shortest that a holder goes on without the others: a link that breaks for a moment stops
-/// nothing.
-const STOP_MIN: Duration = Duration::from_secs(30);
+/// Minimum value of `lostAfter`. Detecting that a node has failed or returned takes seconds.
+const LOST_AFTER_MIN: Duration = Duration::from_secs(1);
+/// Minimum value of `stopAfter`, so that a brief link failure does not stop replicas.
+const STOP_AFTER_MIN: Duration = Duration::from_secs(30);
 
-/// For how long a replica is lent at a time, where nothing is said.
+/// Default duration of a lease for exclusive work.
 const LEASE_DEFAULT: Duration = Duration::from_secs(10);
 
-/// What becomes of replicas while nodes do not hear one another.
+/// The behaviour of a workload's replicas during a network partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct Partition {
-    /// What the rest follows from, where it is not said.
+    /// The workload class, which determines the defaults of the other fields.
     pub class: Class,
-    /// How long a node that is held for dead keeps its replicas; not at all without it.
+    /// How long to wait before replacing the replicas of a node that was declared dead. By default there is
+    /// no delay.
     #[serde(deserialize_with = "lost_after")]
     #[schemars(with = "Option<String>", regex(pattern = field::SPAN_PATTERN))]
     pub lost_after: Option<Span>,
-    /// How long a replica goes on whose node sees at most half of its zone; for ever without it.
+    /// How long a replica keeps running while its node sees at most half of its zone. By default there is no
+    /// limit.
     #[serde(deserialize_with = "stop_after")]
     #[schemars(with = "Option<String>", regex(pattern = field::SPAN_PATTERN))]
     pub stop_after: Option<Span>,
-    /// When others take the replicas of a node that is away.
+    /// When the replicas of an unreachable node are replaced on other nodes.
     pub replace: Option<Replace>,
-    /// Which of two replicas of one slot stays when both sides are one again.
+    /// Which replica is kept if two hold the same slot after a partition heals.
     pub reconcile: Option<Reconcile>,
-    /// With `class: exclusive`: for how long voters lend a replica to its node at a time.
+    /// With `class: exclusive`: the duration of each lease that the voters grant to a replica's node.
     #[serde(deserialize_with = "lease")]
     #[schemars(with = "Option<String>", regex(pattern = field::SPAN_PATTERN))]
     pub lease: Option<Span>,
-    /// With `class: exclusive`: that nothing outside checks who may write, which must be said.
+    /// With `class: exclusive`: acknowledges that linked workloads do not check whether a calling replica
+    /// still holds its lease. Required if the workload has `links`.
     pub unfenced: bool,
 }
 
-/// Kinds of work, by what a partition may do to it.
+/// The class of a workload, which determines how it behaves during a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 #[schemars(inline)]
 pub enum Class {
-    /// Each side may run what it needs; `replace: lost`, `reconcile: keep-newest`.
+    /// Each side of a partition may run the replicas that it needs. Defaults to `replace: lost` and
+    /// `reconcile: keep-newest`.
     #[default]
     Replicated,
-    /// It stays with the node that holds it; `replace: never`, `reconcile: keep-original`.
+    /// Each replica stays on its node. Defaults to `replace: never` and `reconcile: keep-original`.
     Pinned,
-    /// Each replica runs on one node at a time, or on none.
+    /// Each replica runs on at most one node at a time.
     Exclusive,
 }
 
-/// When others take the replicas of a node that is away.
+/// When the replicas of an unreachable node are replaced on other nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 #[schemars(inline)]
 pub enum Replace {
-    /// Once it is lost, and not while it is out of reach as planned.
+    /// Replace them once the node is lost, but not while it is between scheduled contacts.
     Lost,
-    /// Not at all: they wait for it.
+    /// Never replace them: wait for the node to return.
     Never,
-    /// One stands in for it also while it is out of reach as planned, and gives the replica back.
+    /// Run temporary replacements until the node returns, even if it is only between scheduled contacts.
     Surrogate,
 }
 
-/// Which of two replicas of one slot stays.
+/// Which replica is kept if two hold the same slot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 #[schemars(inline)]
 pub enum Reconcile {
-    /// The one that was placed last.
+    /// Keep the replica that was placed last.
     KeepNewest,
-    /// The one that was placed first.
+    /// Keep the replica that was placed first.
     KeepOriginal,
-    /// The one with the better place when it was placed.
+    /// Keep the replica that had the better score when it was placed.
     BestScore,
 }
 
-fn span<'de, D: Deserializer<'de>>(d: D, min: Duration) -> Result<Option<Span>, D::Error> {
+fn bounded_span<'de, D: Deserializer<'de>>(d: D, min: Duration) -> Result<Option<Span>, D::Error> {
     let text = Option::<String>::deserialize(d)?;
     let read = |text: String| -> Result<Span, QuantityError> {
         text.parse::<Span>()?.bounded(min, CONTRACT_TIME_MAX)
@@ -94,7 +97,7 @@ fn span<'de, D: Deserializer<'de>>(d: D, min: Duration) -> Result<Option<Span>, 
 }
 
 fn lost_after<'de, D: Deserializer<'de>>(d: D) -> Result<Option<Span>, D::Error> {
-    span(d, TIME_MIN)
+    bounded_span(d, LOST_AFTER_MIN)
 }
 
 fn lease<'de, D: Deserializer<'de>>(d: D) -> Result<Option<Span>, D::Error> {
@@ -105,70 +108,71 @@ fn lease<'de, D: Deserializer<'de>>(d: D) -> Result<Option<Span>, D::Error> {
 }
 
 fn stop_after<'de, D: Deserializer<'de>>(d: D) -> Result<Option<Span>, D::Error> {
-    span(d, STOP_MIN)
+    bounded_span(d, STOP_AFTER_MIN)
 }
 
-/// Reads one whose fields do not contradict one another.
-pub(super) fn consistent<'de, D: Deserializer<'de>>(d: D) -> Result<Partition, D::Error> {
+/// Deserializes a [`Partition`] and rejects conflicting fields.
+pub(super) fn deserialize_validated<'de, D: Deserializer<'de>>(d: D) -> Result<Partition, D::Error> {
     let partition = Partition::deserialize(d)?;
     let Partition { class, lost_after, stop_after, replace, reconcile, lease, unfenced } = partition;
-    let replaces = partition.replace();
+    let replaces = partition.effective_replace();
     let is_exclusive = class == Class::Exclusive;
-    let rules = lost_after.is_some() || stop_after.is_some() || replace.is_some() || reconcile.is_some();
-    let wrong = if is_exclusive && rules {
-        "with `class: exclusive` all follows from the lease: leave `lostAfter`, `stopAfter`, `replace` and \
-         `reconcile` out"
+    let has_rules = lost_after.is_some() || stop_after.is_some() || replace.is_some() || reconcile.is_some();
+    let message = if is_exclusive && has_rules {
+        "with `class: exclusive`, the lease determines the behaviour: remove `lostAfter`, `stopAfter`, \
+         `replace` and `reconcile`"
     } else if !is_exclusive && (lease.is_some() || unfenced) {
-        "`lease` and `unfenced` are for `class: exclusive`"
+        "`lease` and `unfenced` require `class: exclusive`"
     } else if class == Class::Pinned && replace.is_some_and(|replace| replace != Replace::Never) {
-        "with `class: pinned` nothing is replaced: leave `replace` out, or `class`"
+        "with `class: pinned`, replicas are never replaced: remove `replace` or `class`"
     } else if replaces == Replace::Never && lost_after.is_some() {
-        "where nothing is replaced nobody is lost: leave `lostAfter` out"
+        "`lostAfter` has no effect if replicas are never replaced: remove `lostAfter`"
     } else if replaces == Replace::Surrogate && reconcile.is_some_and(|r| r != Reconcile::KeepOriginal) {
-        "a surrogate gives back what it took: leave `reconcile` out"
+        "a surrogate always returns the slot to the original replica: remove `reconcile`"
     } else {
         return Ok(partition);
     };
-    Err(D::Error::custom(wrong))
+    Err(D::Error::custom(message))
 }
 
 impl Partition {
-    /// Whether what replicas write to must check that they still may: all but their own data
-    /// cannot.
+    /// Returns whether writes must be fenced, so that their target checks that the replica still holds its
+    /// lease. Only the replica's own slot store can do that.
     pub fn is_fenced(&self) -> bool {
         self.class == Class::Exclusive && !self.unfenced
     }
 
-    fn replace(&self) -> Replace {
+    fn effective_replace(&self) -> Replace {
         self.replace.unwrap_or(match self.class {
             Class::Replicated | Class::Exclusive => Replace::Lost,
             Class::Pinned => Replace::Never,
         })
     }
 
-    /// Which of several holders keeps a slot; none where nothing is said.
-    pub(super) fn reconcile(&self) -> Option<rivals::Reconcile> {
+    /// Returns the policy for conflicting claims on a slot, or `None` for the default.
+    pub(super) fn conflict_policy(&self) -> Option<rivals::Reconcile> {
         let given = self.reconcile.map(|reconcile| match reconcile {
             Reconcile::KeepNewest => rivals::Reconcile::KeepNewest,
             Reconcile::KeepOriginal => rivals::Reconcile::KeepOriginal,
             Reconcile::BestScore => rivals::Reconcile::BestScore,
         });
-        let keeps_original = self.replace() != Replace::Lost;
+        let keeps_original = self.effective_replace() != Replace::Lost;
         given.or(keeps_original.then_some(rivals::Reconcile::KeepOriginal))
     }
 
-    /// What makes it exclusive; who its voters are, is for the mesh to say.
-    pub(super) fn exclusive(&self) -> Option<Exclusive> {
+    /// Returns the settings for exclusive work, if the class is `exclusive`. The voters are left empty for
+    /// the mesh to choose.
+    pub(super) fn exclusive_settings(&self) -> Option<Exclusive> {
         let lease_ms = self.lease.unwrap_or(Span(LEASE_DEFAULT)).millis();
         (self.class == Class::Exclusive).then_some(Exclusive { voters: Vec::new(), lease_ms, next: None })
     }
 
-    /// What the mesh agrees on; none where nothing is said.
-    pub(super) fn as_agreed(&self) -> Option<Contract> {
+    /// Returns the partition contract for the workload's record, or `None` if it equals the default.
+    pub(super) fn to_contract(&self) -> Option<Contract> {
         let contract = Contract {
             lost_after_ms: self.lost_after.map_or(0, Span::millis),
             stop_after_ms: self.stop_after.map(Span::millis),
-            replace: match self.replace() {
+            replace: match self.effective_replace() {
                 Replace::Lost => contract::Replace::Lost,
                 Replace::Never => contract::Replace::Never,
                 Replace::Surrogate => contract::Replace::Surrogate,

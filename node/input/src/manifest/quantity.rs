@@ -1,4 +1,4 @@
-//! Quantities as people write them: `250m` of a core, `64Mi` of memory, `1h30m`.
+//! Parses and formats quantities such as `250m` of CPU, `64Mi` of memory and the duration `1h30m`.
 
 use serde::{Serialize, Serializer};
 use std::fmt;
@@ -6,75 +6,78 @@ use std::ops::RangeInclusive;
 use std::str::FromStr;
 use std::time::Duration;
 
-/// The least of a core that a replica can ask for.
+/// Minimum CPU that a replica can request, in millicores.
 pub const CPU_MILLI_MIN: u32 = 1;
-/// The most: a thousand cores.
+/// Maximum CPU that a replica can request, in millicores: 1,000 cores.
 pub const CPU_MILLI_MAX: u32 = 1_000_000;
-/// The least memory that a replica can ask for.
+/// Minimum memory that a replica can request.
 pub const MEMORY_BYTES_MIN: u64 = 1 << 20;
-/// The most: what a 32-bit WebAssembly memory can address.
+/// Maximum memory that a replica can request: the address space of a 32-bit WebAssembly memory.
 pub const MEMORY_BYTES_MAX: u64 = 4 << 30;
-/// The shortest time that one request or call may be given.
+/// Minimum time limit of a request or call.
 pub const CALL_TIME_MIN: Duration = Duration::from_millis(1);
-/// The longest.
+/// Maximum time limit of a request or call.
 pub const CALL_TIME_MAX: Duration = Duration::from_secs(3_600);
-/// The most accelerators that a replica can ask for: a thousand, in thousandths.
+/// Maximum accelerator request of a replica, in thousandths of a device: 1,000 devices.
 pub const ACCELERATOR_MILLI_MAX: u32 = 1_000_000;
-/// The least power that a node can have or a replica can draw, in thousandths of a watt.
+/// Minimum power that a node can supply or a replica can draw, in milliwatts.
 pub const POWER_MILLIWATT_MIN: u32 = 1;
-/// The most: a megawatt.
+/// Maximum power that a node can supply or a replica can draw, in milliwatts: one megawatt.
 pub const POWER_MILLIWATT_MAX: u32 = 1_000_000_000;
-/// The shortest round trip that a replica can be bound to.
+/// Minimum round-trip time limit in a placement rule.
 pub const ROUND_TRIP_MIN: Duration = Duration::from_millis(1);
-/// The longest.
+/// Maximum round-trip time limit in a placement rule.
 pub const ROUND_TRIP_MAX: Duration = Duration::from_secs(3_600);
 
-/// Why a text is no quantity.
+/// An error from parsing a quantity.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum QuantityError {
-    /// Not an amount of processor time.
-    #[error("{0:?} is no amount of CPU: write cores (2, 0.5) or thousandths of one (500m)")]
+    /// The text is not a valid amount of CPU.
+    #[error("{0:?} is not a valid amount of CPU: write cores (2, 0.5) or millicores (500m)")]
     Cpu(String),
-    /// Not a number of accelerators.
-    #[error("{0:?} is no number of accelerators: write devices (1, 0.5) or thousandths of one (500m)")]
+    /// The text is not a valid number of accelerators.
+    #[error(
+        "{0:?} is not a valid number of accelerators: write devices (1, 0.5) or thousandths of a device \
+         (500m)"
+    )]
     Accelerator(String),
-    /// Not an amount of power.
-    #[error("{0:?} is no amount of power: write watts (20W, 0.5W) or thousandths of one (500mW)")]
+    /// The text is not a valid amount of power.
+    #[error("{0:?} is not a valid amount of power: write watts (20W, 0.5W) or milliwatts (500mW)")]
     Power(String),
-    /// Not an amount of memory.
-    #[error("{0:?} is no amount of memory: write bytes with a unit, such as 64Mi, 1Gi or 500M")]
+    /// The text is not a valid amount of memory.
+    #[error("{0:?} is not a valid amount of memory: write bytes with a unit, such as 64Mi, 1Gi or 500M")]
     Memory(String),
-    /// Not a number of replicas.
-    #[error("{0:?} is no number of replicas: write a whole one, such as 3")]
+    /// The text is not a valid number of replicas.
+    #[error("{0:?} is not a valid number of replicas: write a whole number, such as 3")]
     Replicas(String),
-    /// Less memory than one replica has.
-    #[error("{0} is less than any replica has: write it with a unit, such as 64Mi or 1Gi")]
+    /// The amount of memory is below the minimum for a single replica.
+    #[error("{0} is less than the minimum memory of a replica: write it with a unit, such as 64Mi or 1Gi")]
     Little(String),
-    /// Not a length of time.
-    #[error("{0:?} is no length of time: write 500ms, 10s, 5m, 1h, 7d or a sum such as 1h30m")]
+    /// The text is not a valid duration.
+    #[error("{0:?} is not a valid duration: write 500ms, 10s, 5m, 1h, 7d or a sum such as 1h30m")]
     Time(String),
-    /// Understood, but outside what is allowed.
+    /// The quantity is outside the allowed range.
     #[error("{given} is out of bounds: {min} to {max} are allowed")]
     Bounds {
-        /// What was given.
+        /// The rejected value.
         given: String,
-        /// The least.
+        /// The minimum allowed value.
         min: String,
-        /// The most.
+        /// The maximum allowed value.
         max: String,
     },
 }
 
-fn shortened(text: &str) -> String {
+fn truncate_for_error(text: &str) -> String {
     text.chars().take(40).collect()
 }
 
-/// Reads a number of replicas within bounds.
+/// Parses a replica count, which must be within `allowed`.
 pub fn replicas<T>(text: &str, allowed: RangeInclusive<T>) -> Result<T, QuantityError>
 where
     T: FromStr + PartialOrd + fmt::Display,
 {
-    let count = text.parse().map_err(|_| QuantityError::Replicas(shortened(text)))?;
+    let count = text.parse().map_err(|_| QuantityError::Replicas(truncate_for_error(text)))?;
     if allowed.contains(&count) {
         return Ok(count);
     }
@@ -82,8 +85,9 @@ where
     Err(QuantityError::Bounds { given: count.to_string(), min, max })
 }
 
-/// `whole.fraction` times `unit`, exactly; none when it is no whole number in the end.
-fn scaled(text: &str, unit: u64) -> Option<u64> {
+/// Parses a decimal number and multiplies it by `unit` exactly. Returns `None` if the text is invalid or the
+/// result is not a `u64`.
+fn parse_scaled(text: &str, unit: u64) -> Option<u64> {
     let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
     let digits = |part: &str| part.bytes().all(|b| b.is_ascii_digit());
     if whole.is_empty() || !digits(whole) || !digits(fraction) || fraction.len() > 9 || text.ends_with('.') {
@@ -101,31 +105,33 @@ fn scaled(text: &str, unit: u64) -> Option<u64> {
     whole.checked_add(u64::try_from(parts / scale).ok()?)
 }
 
-/// Something counted in thousandths.
+/// A quantity counted in thousandths of a unit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Thousandths(pub u64);
 
 impl Thousandths {
-    /// Reads `2`, `0.5` or `500m`: any amount, for what many replicas have together.
-    pub fn any(text: &str, wrong: fn(String) -> QuantityError) -> Result<Self, QuantityError> {
+    /// Parses `2`, `0.5` or `500m` without a range check, for totals over many replicas. `make_error` builds
+    /// the error for invalid text.
+    pub fn any(text: &str, make_error: fn(String) -> QuantityError) -> Result<Self, QuantityError> {
         let milli = match text.strip_suffix('m') {
-            Some(milli) => scaled(milli, 1),
-            None => scaled(text, 1_000),
+            Some(milli) => parse_scaled(milli, 1),
+            None => parse_scaled(text, 1_000),
         };
-        milli.map(Self).ok_or_else(|| wrong(shortened(text)))
+        milli.map(Self).ok_or_else(|| make_error(truncate_for_error(text)))
     }
 
-    /// Reads `2`, `0.5` or `500m`, within bounds; `wrong` says what it is not.
-    fn read(
+    /// Parses `2`, `0.5` or `500m`, which must be from `min` to `max` thousandths. `make_error` builds the
+    /// error for invalid text.
+    fn parse_bounded(
         text: &str,
         min: u32,
         max: u32,
-        wrong: fn(String) -> QuantityError,
+        make_error: fn(String) -> QuantityError,
     ) -> Result<u32, QuantityError> {
-        match u32::try_from(Self::any(text, wrong)?.0) {
+        match u32::try_from(Self::any(text, make_error)?.0) {
             Ok(milli) if (min..=max).contains(&milli) => Ok(milli),
             _ => Err(QuantityError::Bounds {
-                given: shortened(text),
+                given: truncate_for_error(text),
                 min: Self(min.into()).to_string(),
                 max: Self(max.into()).to_string(),
             }),
@@ -142,7 +148,7 @@ impl fmt::Display for Thousandths {
     }
 }
 
-/// Thousandths of a core.
+/// An amount of CPU, in millicores.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Cpu(pub u32);
 
@@ -150,7 +156,7 @@ impl FromStr for Cpu {
     type Err = QuantityError;
 
     fn from_str(text: &str) -> Result<Self, QuantityError> {
-        Thousandths::read(text, CPU_MILLI_MIN, CPU_MILLI_MAX, QuantityError::Cpu).map(Self)
+        Thousandths::parse_bounded(text, CPU_MILLI_MIN, CPU_MILLI_MAX, QuantityError::Cpu).map(Self)
     }
 }
 
@@ -160,7 +166,7 @@ impl fmt::Display for Cpu {
     }
 }
 
-/// Thousandths of an accelerator; none of it is an amount too.
+/// A number of accelerators, in thousandths of a device. Zero is allowed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Accelerator(pub u32);
 
@@ -168,7 +174,7 @@ impl FromStr for Accelerator {
     type Err = QuantityError;
 
     fn from_str(text: &str) -> Result<Self, QuantityError> {
-        Thousandths::read(text, 0, ACCELERATOR_MILLI_MAX, QuantityError::Accelerator).map(Self)
+        Thousandths::parse_bounded(text, 0, ACCELERATOR_MILLI_MAX, QuantityError::Accelerator).map(Self)
     }
 }
 
@@ -178,7 +184,7 @@ impl fmt::Display for Accelerator {
     }
 }
 
-/// Thousandths of a watt.
+/// An amount of power, in milliwatts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Power(pub u32);
 
@@ -186,15 +192,15 @@ impl FromStr for Power {
     type Err = QuantityError;
 
     fn from_str(text: &str) -> Result<Self, QuantityError> {
-        let wrong = || QuantityError::Power(shortened(text));
-        let watts = text.strip_suffix('W').ok_or_else(wrong)?;
-        let Thousandths(milliwatt) = Thousandths::any(watts, QuantityError::Power).map_err(|_| wrong())?;
+        let invalid = || QuantityError::Power(truncate_for_error(text));
+        let watts = text.strip_suffix('W').ok_or_else(invalid)?;
+        let Thousandths(milliwatt) = Thousandths::any(watts, QuantityError::Power).map_err(|_| invalid())?;
         match u32::try_from(milliwatt) {
             Ok(milliwatt) if (POWER_MILLIWATT_MIN..=POWER_MILLIWATT_MAX).contains(&milliwatt) => {
                 Ok(Self(milliwatt))
             }
             _ => Err(QuantityError::Bounds {
-                given: shortened(text),
+                given: truncate_for_error(text),
                 min: Self(POWER_MILLIWATT_MIN).to_string(),
                 max: Self(POWER_MILLIWATT_MAX).to_string(),
             }),
@@ -208,7 +214,7 @@ impl fmt::Display for Power {
     }
 }
 
-/// Bytes of memory.
+/// An amount of memory, in bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Memory(pub u64);
 
@@ -224,23 +230,23 @@ const MEMORY_UNITS: [(&str, u64); 8] = [
 ];
 
 impl Memory {
-    /// Any amount; for what a node has, which is not bounded as a replica's need is.
+    /// Parses an amount of memory without the limits for a replica, for example a node's capacity.
     pub fn any(text: &str) -> Result<Self, QuantityError> {
         MEMORY_UNITS
             .iter()
-            .find_map(|(unit, factor)| scaled(text.strip_suffix(unit)?, *factor))
+            .find_map(|(unit, factor)| parse_scaled(text.strip_suffix(unit)?, *factor))
             .map(Self)
-            .ok_or_else(|| QuantityError::Memory(shortened(text)))
+            .ok_or_else(|| QuantityError::Memory(truncate_for_error(text)))
     }
 
-    /// Of many replicas together: none, or no less than one of them has. A number without a unit
-    /// is nearly always a unit forgotten.
+    /// Parses a total over many replicas, which must be zero or at least the minimum for one replica. Smaller
+    /// values almost always mean that the unit was forgotten.
     pub fn of_many(text: &str) -> Result<Self, QuantityError> {
         let memory = Self::any(text)?;
         if memory.0 == 0 || memory.0 >= MEMORY_BYTES_MIN {
             Ok(memory)
         } else {
-            Err(QuantityError::Little(shortened(text)))
+            Err(QuantityError::Little(truncate_for_error(text)))
         }
     }
 }
@@ -254,7 +260,7 @@ impl FromStr for Memory {
             return Ok(memory);
         }
         Err(QuantityError::Bounds {
-            given: shortened(text),
+            given: truncate_for_error(text),
             min: Self(MEMORY_BYTES_MIN).to_string(),
             max: Self(MEMORY_BYTES_MAX).to_string(),
         })
@@ -272,7 +278,7 @@ impl fmt::Display for Memory {
     }
 }
 
-/// A length of time in whole milliseconds.
+/// A duration in whole milliseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Span(pub Duration);
 
@@ -280,22 +286,22 @@ const TIME_UNITS: [(&str, u64); 5] =
     [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1_000), ("ms", 1)];
 
 impl Span {
-    /// In milliseconds.
+    /// Returns the duration in milliseconds.
     pub fn millis(self) -> u64 {
         u64::try_from(self.0.as_millis()).unwrap_or(u64::MAX)
     }
 
-    /// Reads the time that one request or call may take, within its bounds.
+    /// Parses the time limit of a request or call, and checks its range.
     pub fn of_call(text: &str) -> Result<Self, QuantityError> {
         text.parse::<Self>()?.bounded(CALL_TIME_MIN, CALL_TIME_MAX)
     }
 
-    /// Reads the round trip that a replica may be away from something, within its bounds.
+    /// Parses the round-trip time limit of a placement rule, and checks its range.
     pub fn of_round_trip(text: &str) -> Result<Self, QuantityError> {
         text.parse::<Self>()?.bounded(ROUND_TRIP_MIN, ROUND_TRIP_MAX)
     }
 
-    /// The same, if it is neither shorter nor longer than these.
+    /// Returns `self` if it is from `min` to `max`, and an error otherwise.
     pub fn bounded(self, min: Duration, max: Duration) -> Result<Self, QuantityError> {
         if (min..=max).contains(&self.0) {
             return Ok(self);
@@ -312,20 +318,20 @@ impl FromStr for Span {
     type Err = QuantityError;
 
     fn from_str(text: &str) -> Result<Self, QuantityError> {
-        let wrong = || QuantityError::Time(shortened(text));
+        let invalid = || QuantityError::Time(truncate_for_error(text));
         let mut rest = text;
         let mut total: u64 = 0;
         while !rest.is_empty() {
-            let unit_at = rest.find(|c: char| c.is_ascii_alphabetic()).ok_or_else(wrong)?;
+            let unit_at = rest.find(|c: char| c.is_ascii_alphabetic()).ok_or_else(invalid)?;
             let (amount, tail) = rest.split_at(unit_at);
             let unit_end = tail.find(|c: char| !c.is_ascii_alphabetic()).unwrap_or(tail.len());
             let (unit, after) = tail.split_at(unit_end);
-            let (_, factor) = TIME_UNITS.iter().find(|(name, _)| *name == unit).ok_or_else(wrong)?;
-            let millis = scaled(amount, *factor).ok_or_else(wrong)?;
-            total = total.checked_add(millis).ok_or_else(wrong)?;
+            let (_, factor) = TIME_UNITS.iter().find(|(name, _)| *name == unit).ok_or_else(invalid)?;
+            let millis = parse_scaled(amount, *factor).ok_or_else(invalid)?;
+            total = total.checked_add(millis).ok_or_else(invalid)?;
             rest = after;
         }
-        if text.is_empty() { Err(wrong()) } else { Ok(Self(Duration::from_millis(total))) }
+        if text.is_empty() { Err(invalid()) } else { Ok(Self(Duration::from_millis(total))) }
     }
 }
 
@@ -345,7 +351,7 @@ impl fmt::Display for Span {
     }
 }
 
-macro_rules! written_as_text {
+macro_rules! serialize_as_string {
     ($($type:ident),*) => {$(
         impl Serialize for $type {
             fn serialize<S: Serializer>(&self, s: S) -> Result<S::Ok, S::Error> {
@@ -355,14 +361,14 @@ macro_rules! written_as_text {
     )*};
 }
 
-written_as_text!(Cpu, Accelerator, Power, Memory, Span);
+serialize_as_string!(Cpu, Accelerator, Power, Memory, Span);
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn cpu_is_read_in_cores_and_in_thousandths() {
+    fn cpu_is_parsed_in_cores_and_millicores() {
         for (text, milli) in [("100m", 100), ("1", 1_000), ("0.5", 500), ("2.125", 2_125), ("1000m", 1_000)] {
             assert_eq!(text.parse(), Ok(Cpu(milli)), "{text}");
         }
@@ -374,7 +380,7 @@ mod tests {
     }
 
     #[test]
-    fn accelerators_are_read_as_cpu_is_but_may_be_none() {
+    fn accelerators_are_parsed_like_cpu_but_may_be_zero() {
         for (text, milli) in [("0", 0), ("1", 1_000), ("0.5", 500), ("500m", 500), ("1000", 1_000_000)] {
             assert_eq!(text.parse(), Ok(Accelerator(milli)), "{text}");
         }
@@ -388,7 +394,7 @@ mod tests {
     }
 
     #[test]
-    fn power_is_read_in_watts_and_in_thousandths() {
+    fn power_is_parsed_in_watts_and_milliwatts() {
         for (text, milliwatt) in
             [("20W", 20_000), ("0.5W", 500), ("500mW", 500), ("1mW", 1), ("1000000W", 1_000_000_000)]
         {
@@ -398,24 +404,24 @@ mod tests {
             assert_eq!(text.parse::<Power>(), Err(QuantityError::Power(text.into())), "{text}");
         }
         for text in ["0W", "1000001W", "99999999999W"] {
-            let said = text.parse::<Power>().unwrap_err().to_string();
-            assert_eq!(said, format!("{text} is out of bounds: 1mW to 1000000W are allowed"));
+            let message = text.parse::<Power>().unwrap_err().to_string();
+            assert_eq!(message, format!("{text} is out of bounds: 1mW to 1000000W are allowed"));
         }
     }
 
     #[test]
-    fn replicas_are_counted_in_whole_ones() {
+    fn replica_count_must_be_an_integer_in_range() {
         assert_eq!(replicas("7", 1..=9), Ok(7));
-        for (text, wrong) in [
-            ("each-node", "\"each-node\" is no number of replicas: write a whole one, such as 3"),
+        for (text, expected) in [
+            ("each-node", "\"each-node\" is not a valid number of replicas: write a whole number, such as 3"),
             ("10", "10 is out of bounds: 1 to 9 are allowed"),
         ] {
-            assert_eq!(replicas(text, 1..=9_u32).unwrap_err().to_string(), wrong);
+            assert_eq!(replicas(text, 1..=9_u32).unwrap_err().to_string(), expected);
         }
     }
 
     #[test]
-    fn memory_is_read_in_both_kinds_of_unit() {
+    fn memory_is_parsed_in_binary_and_decimal_units() {
         for (text, bytes) in [("64Mi", 64 << 20), ("1.5Gi", 3 << 29), ("2M", 2_000_000), ("1048576", 1 << 20)]
         {
             assert_eq!(text.parse(), Ok(Memory(bytes)), "{text}");
@@ -426,7 +432,7 @@ mod tests {
         assert_eq!(Memory::of_many("0").map(|memory| memory.0), Ok(0));
         assert_eq!(
             Memory::of_many("64").unwrap_err().to_string(),
-            "64 is less than any replica has: write it with a unit, such as 64Mi or 1Gi"
+            "64 is less than the minimum memory of a replica: write it with a unit, such as 64Mi or 1Gi"
         );
         assert_eq!(
             "64".parse::<Memory>().unwrap_err().to_string(),
@@ -435,7 +441,7 @@ mod tests {
     }
 
     #[test]
-    fn time_is_read_in_units_and_sums() {
+    fn duration_is_parsed_in_units_and_sums() {
         for (text, millis) in
             [("500ms", 500), ("10s", 10_000), ("1h30m", 5_400_000), ("0.5s", 500), ("7d", 604_800_000)]
         {
@@ -447,7 +453,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_shown_can_be_read_again() {
+    fn formatted_quantities_parse_back_to_the_same_value() {
         for milli in [1, 100, 1_000, 1_500, 1_000_000] {
             assert_eq!(Cpu(milli).to_string().parse(), Ok(Cpu(milli)));
         }

@@ -1,4 +1,4 @@
-//! How many replicas run: a number, or one on each node.
+//! The `replicas` field of a manifest: a fixed count, or one replica per node.
 
 use orbweave_model::limit;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
@@ -7,25 +7,25 @@ use serde::{Deserialize, Serialize, Serializer};
 use std::borrow::Cow;
 use std::fmt;
 
-/// What manifests say for one on each node.
+/// The value of `replicas` that requests one replica per node.
 pub const EACH_NODE: &str = "each-node";
 
-/// How many replicas run.
+/// The number of replicas to run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Replicas {
-    /// So many.
+    /// A fixed number of replicas.
     Count(u32),
-    /// One on each node that can take it.
+    /// One replica on each eligible node.
     EachNode,
 }
 
 impl Replicas {
-    /// One replica.
+    /// Returns a count of one replica.
     pub fn one() -> Self {
         Self::Count(1)
     }
 
-    /// As many slots as there may have to be.
+    /// Returns the maximum number of slots that the workload may need.
     pub fn slots(self) -> u32 {
         match self {
             Self::Count(count) => count,
@@ -45,9 +45,9 @@ impl Serialize for Replicas {
 
 impl<'de> Deserialize<'de> for Replicas {
     fn deserialize<D: Deserializer<'de>>(d: D) -> Result<Self, D::Error> {
-        struct Either;
+        struct ReplicasVisitor;
 
-        impl Visitor<'_> for Either {
+        impl Visitor<'_> for ReplicasVisitor {
             type Value = Replicas;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -65,7 +65,8 @@ impl<'de> Deserialize<'de> for Replicas {
                     _ if text == EACH_NODE => Ok(Replicas::EachNode),
                     Ok(count) if (1..=max).contains(&count) => Ok(Replicas::Count(count)),
                     Ok(0) => Err(E::custom(format!(
-                        "0 is out of bounds: 1 to {max} are allowed; `orbweave delete` ends a workload"
+                        "0 is out of bounds: 1 to {max} are allowed; use `orbweave delete` to stop a \
+                         workload"
                     ))),
                     Ok(count) => Err(E::custom(format!("{count} is out of bounds: 1 to {max} are allowed"))),
                     Err(_) => {
@@ -76,7 +77,7 @@ impl<'de> Deserialize<'de> for Replicas {
             }
         }
 
-        d.deserialize_any(Either)
+        d.deserialize_any(ReplicasVisitor)
     }
 }
 

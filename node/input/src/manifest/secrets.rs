@@ -1,4 +1,4 @@
-//! Secrets: `uses.secrets` of a manifest.
+//! The `uses.secrets` section of a manifest.
 
 use super::uses::{NAME_PATTERN, http};
 use orbweave_model::uses::{DESTINATIONS_MAX, Destination, SECRETS_MAX, SecretUse, is_plain_name};
@@ -8,40 +8,41 @@ use serde::de::{Deserializer, Error, MapAccess, Visitor};
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// A secret that `orbweave secret set` made.
+/// A secret created with `orbweave secret set`.
 #[derive(JsonSchema)]
 #[schemars(untagged)]
 pub(super) enum SecretSource {
-    /// Its name, under which `wasi:config` answers its value.
+    /// The name of the secret. `wasi:config` returns its value under this name.
     Value(#[schemars(regex(pattern = NAME_PATTERN))] String),
-    /// One that the component never sees.
+    /// A secret whose value is hidden from the component.
     Placeholder(Placeholder),
 }
 
-/// `wasi:config` answers a placeholder, which the node fills in in a header of requests to some hosts.
+/// A secret for which `wasi:config` returns a placeholder. The node replaces the placeholder with the value
+/// in one header of requests to the listed hosts.
 #[derive(Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub(super) struct Placeholder {
-    /// The secret.
+    /// The name of the secret.
     #[schemars(regex(pattern = NAME_PATTERN))]
     name: String,
-    /// The hosts that may see it, as in `http`.
+    /// The hosts to which the secret may be sent, in the same format as `http`.
     #[serde(deserialize_with = "http")]
     #[schemars(with = "Vec<String>", length(min = 1, max = DESTINATIONS_MAX))]
     hosts: Vec<Destination>,
-    /// Whether it is also sent without TLS.
+    /// Whether the secret may also be sent without TLS.
     #[serde(default)]
     plain_http: bool,
-    /// The header that it stands in [default: Authorization].
+    /// The header in which the placeholder is replaced [default: Authorization].
     #[serde(default)]
     header: Option<String>,
 }
 
 impl<'de> Deserialize<'de> for SecretSource {
     fn deserialize<D: Deserializer<'de>>(d: D) -> Result<Self, D::Error> {
-        struct Either;
+        struct SecretVisitor;
 
-        impl<'de> Visitor<'de> for Either {
+        impl<'de> Visitor<'de> for SecretVisitor {
             type Value = SecretSource;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -58,13 +59,14 @@ impl<'de> Deserialize<'de> for SecretSource {
             }
         }
 
-        d.deserialize_any(Either)
+        d.deserialize_any(SecretVisitor)
     }
 }
 
-/// For a text that is no name. It may be the value, so it is not repeated.
-pub const NO_SECRET_NAME: &str = "this is no name of a secret: 1 to 63 letters, digits, '-', '_' and '.'; \
-    the value is given to `orbweave secret set NAME` on standard input";
+/// The error message for an invalid secret name. It omits the name, which may be the secret's value entered
+/// by mistake.
+pub const NO_SECRET_NAME: &str = "not a valid secret name: use 1 to 63 letters, digits, '-', '_' and '.'; pass the value to `orbweave \
+     secret set NAME` on standard input";
 
 pub(super) fn secrets<'de, D: Deserializer<'de>>(d: D) -> Result<BTreeMap<String, SecretUse>, D::Error> {
     let mut all = BTreeMap::new();
@@ -74,7 +76,7 @@ pub(super) fn secrets<'de, D: Deserializer<'de>>(d: D) -> Result<BTreeMap<String
             SecretSource::Value(name) => name,
             SecretSource::Placeholder(Placeholder { hosts, .. }) if hosts.is_empty() => {
                 return Err(D::Error::custom(
-                    "`hosts` names none: name one, or write the secret's name alone",
+                    "`hosts` is empty: add a host, or write only the secret's name",
                 ));
             }
             SecretSource::Placeholder(Placeholder { name, hosts, plain_http, header }) => {
@@ -86,12 +88,12 @@ pub(super) fn secrets<'de, D: Deserializer<'de>>(d: D) -> Result<BTreeMap<String
             return Err(D::Error::custom(NO_SECRET_NAME));
         }
         if all.insert(name.clone(), used).is_some() {
-            return Err(D::Error::custom(format!("the secret {name} is named twice: leave one out")));
+            return Err(D::Error::custom(format!("the secret {name} is listed twice: remove one")));
         }
     }
     if all.len() > SECRETS_MAX {
         return Err(D::Error::custom(format!(
-            "{} secrets are more than the {SECRETS_MAX} allowed",
+            "too many secrets: {}, but the limit is {SECRETS_MAX}",
             all.len()
         )));
     }

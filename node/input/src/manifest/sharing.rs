@@ -1,7 +1,7 @@
-//! The fields `shared` and `acrossZones` of stores and containers.
+//! Handles the `shared` and `acrossZones` fields of stores and containers.
 //!
-//! The public types of a manifest have no place for them, so they are taken out of the tree before it is
-//! deserialized, and kept in the [`ManifestFile`](super::ManifestFile).
+//! The public manifest types lack these fields, so they are removed from the tree before it is deserialized,
+//! and stored in the [`ManifestFile`](super::ManifestFile).
 
 use super::containers::{Bucket, ContainerSource};
 use super::de;
@@ -19,30 +19,30 @@ use orbweave_model::uses::SharedName;
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct SharedUse {
-    /// The store.
+    /// The name of the shared store.
     pub name: SharedName,
-    /// Whether it uses the container, and not the key-value store.
+    /// Whether the service uses the object container instead of the key-value store.
     pub is_container: bool,
-    /// `mesh`
+    /// The size limit, from the `mesh` field.
     pub bytes_max: Option<u64>,
-    /// `ttl`, in milliseconds.
+    /// The lifetime of values in milliseconds, from the `ttl` field.
     pub lifetime_ms: Option<u64>,
-    /// `acrossZones`
+    /// The value of the `acrossZones` field.
     pub across_zones: Option<bool>,
 }
 
-/// These fields of one service.
+/// The `shared` and `acrossZones` settings of one service.
 #[derive(Debug, Default)]
 pub(super) struct Sharing {
     pub shared: Vec<SharedUse>,
-    /// Whether one of its own stores has `acrossZones: true`.
+    /// Whether any of the service's private stores has `acrossZones: true`.
     pub across_zones: bool,
 }
 
-/// The fields that were taken from one store or container.
-pub(super) struct Taken {
-    /// The component, in an application.
-    part: Option<String>,
+/// The `shared` and `acrossZones` fields that were removed from one store or container.
+pub(super) struct ExtractedFields {
+    /// The name of the component, if the manifest is an application.
+    component: Option<String>,
     is_container: bool,
     key: String,
     shared: Option<Node>,
@@ -59,18 +59,19 @@ fn child<'a>(node: &'a mut Node, name: &str) -> Option<&'a mut Node> {
     entries(node).find_map(|(key, node)| (key == name).then_some(node))
 }
 
-/// Takes the fields out of a manifest. Their stores remain as ordinary stores of the mesh.
-pub(super) fn take(tree: &mut Node, is_application: bool) -> Vec<Taken> {
+/// Removes the `shared` and `acrossZones` fields from a manifest tree. Their stores remain as ordinary `mesh`
+/// stores.
+pub(super) fn extract(tree: &mut Node, is_application: bool) -> Vec<ExtractedFields> {
     let Some(spec) = child(tree, "spec") else { return Vec::new() };
     if !is_application {
-        return take_of_service(spec, None);
+        return extract_from_service(spec, None);
     }
-    let parts = child(spec, "components").into_iter().flat_map(entries);
-    parts.flat_map(|(part, spec)| take_of_service(spec, Some(part))).collect()
+    let components = child(spec, "components").into_iter().flat_map(entries);
+    components.flat_map(|(component, spec)| extract_from_service(spec, Some(component))).collect()
 }
 
-fn take_of_service(spec: &mut Node, part: Option<&str>) -> Vec<Taken> {
-    let mut taken = Vec::new();
+fn extract_from_service(spec: &mut Node, component: Option<&str>) -> Vec<ExtractedFields> {
+    let mut extracted = Vec::new();
     for (kind, stores) in child(spec, "uses").into_iter().flat_map(entries) {
         let (is_container, default_size) = match kind {
             "keyvalue" => (false, STORE_BYTES),
@@ -86,40 +87,40 @@ fn take_of_service(spec: &mut Node, part: Option<&str>) -> Vec<Taken> {
             if let (false, Value::Map(fields)) = (has_size, &mut store.value) {
                 let value = Value::Scalar(Memory(default_size).to_string(), true);
                 fields.push((
-                    Key { place, name: "mesh".to_owned(), stray: None },
-                    Node { place, value, stray: None },
+                    Key { place, name: "mesh".to_owned(), confusable: None },
+                    Node { place, value, confusable: None },
                 ));
             }
-            let (part, key) = (part.map(str::to_owned), key.to_owned());
-            taken.push(Taken { part, is_container, key, shared, across_zones, has_size });
+            let (component, key) = (component.map(str::to_owned), key.to_owned());
+            extracted.push(ExtractedFields { component, is_container, key, shared, across_zones, has_size });
         }
     }
-    taken
+    extracted
 }
 
-/// Validates the fields of one service, and replaces its shared stores with references.
+/// Validates the extracted fields of one service, and replaces its shared stores with references.
 pub(super) fn apply(
-    taken: &[Taken],
+    extracted: &[ExtractedFields],
     application: Option<&WorkloadName>,
     manifest: &mut Manifest,
 ) -> Result<Sharing, ManifestError> {
     let mut sharing = Sharing::default();
-    let part = application.and_then(|application| {
+    let component = application.and_then(|application| {
         manifest.metadata.name.as_str().strip_prefix(&format!("{application}-")).map(str::to_owned)
     });
-    for taken in taken.iter().filter(|taken| taken.part == part) {
-        let across_zones = taken.across_zones.as_ref().map(|node| {
-            de::from_node::<bool>(node).map_err(|error| taken.locate(error, "acrossZones", node.place))
+    for extracted in extracted.iter().filter(|extracted| extracted.component == component) {
+        let across_zones = extracted.across_zones.as_ref().map(|node| {
+            de::from_node::<bool>(node).map_err(|error| extracted.locate(error, "acrossZones", node.place))
         });
         let across_zones = across_zones.transpose()?;
-        let Some(node) = &taken.shared else {
+        let Some(node) = &extracted.shared else {
             sharing.across_zones |= across_zones == Some(true);
             continue;
         };
-        let name = shared_name(node, &taken.key, application, manifest)
-            .map_err(|error| taken.locate(error.of_value(node), "shared", node.place))?;
-        let (uses, key, address) = (&mut manifest.spec.uses, taken.key.clone(), name.to_string());
-        let (size, lifetime_ms) = if taken.is_container {
+        let name = shared_name(node, &extracted.key, application, manifest)
+            .map_err(|error| extracted.locate(error.at_node(node), "shared", node.place))?;
+        let (uses, key, address) = (&mut manifest.spec.uses, extracted.key.clone(), name.to_string());
+        let (size, lifetime_ms) = if extracted.is_container {
             let reference = ContainerSource::Bucket(Bucket { s3: address, region: None, secret: None });
             (uses.blobstore.insert(key, reference).and_then(|stated| stated.as_agreed().mesh), None)
         } else {
@@ -129,7 +130,7 @@ pub(super) fn apply(
                 uses.keyvalue.insert(key, reference).map(|stated| stated.as_agreed()).unwrap_or_default();
             (stated.bytes_max, stated.lifetime_ms)
         };
-        let (is_container, bytes_max) = (taken.is_container, size.filter(|_| taken.has_size));
+        let (is_container, bytes_max) = (extracted.is_container, size.filter(|_| extracted.has_size));
         sharing.shared.push(SharedUse { name, is_container, bytes_max, lifetime_ms, across_zones });
     }
     Ok(sharing)
@@ -145,7 +146,7 @@ fn shared_name(
         (Ok(true), Some(application)) => format!("{application}-{key}"),
         (Ok(true), None) => {
             return Err(ManifestError::new(
-                "`true` shares a store within an application, and this is a service",
+                "`true` shares a store within an application, but this is a service",
             )
             .help("give the store a name, as in `shared: orders`"));
         }
@@ -159,24 +160,25 @@ fn shared_name(
         .map_err(|error| ManifestError::new(error.to_string()))
 }
 
-impl Taken {
+impl ExtractedFields {
     fn locate(&self, error: ManifestError, field: &str, place: Place) -> ManifestError {
-        let part = self.part.as_ref().map(|part| format!("components.{part}.")).unwrap_or_default();
+        let component =
+            self.component.as_ref().map(|component| format!("components.{component}.")).unwrap_or_default();
         let kind = if self.is_container { "blobstore" } else { "keyvalue" };
-        error.within(&format!("spec.{part}uses.{kind}.{}.{field}", self.key), place)
+        error.in_field(&format!("spec.{component}uses.{kind}.{}.{field}", self.key), place)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::{ManifestFile, document, workloads_of};
+    use super::super::{ManifestFile, parse_document, parse_workloads};
     use orbweave_model::NodeId;
     use orbweave_model::uses::HAS_SHARED_STORES;
 
     fn read(kind: &str, spec: &str) -> Result<Vec<ManifestFile>, String> {
         let head = "apiVersion: orbweave.dev/v1alpha1\nmetadata: { name: shop, namespace: team }";
-        let mut tree = document(&format!("{head}\nkind: {kind}\nspec: {spec}\n")).unwrap();
-        workloads_of(&mut tree).map_err(|error| error.to_string())
+        let mut tree = parse_document(&format!("{head}\nkind: {kind}\nspec: {spec}\n")).unwrap();
+        parse_workloads(&mut tree).map_err(|error| error.to_string())
     }
 
     fn service(uses: &str) -> String {

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 mod partition;
 mod placement;
-mod saved;
+mod user_input;
 
-const WHOLE: &str = "\
+const FULL_MANIFEST: &str = "\
 apiVersion: orbweave.dev/v1alpha1
 kind: Service
 metadata:
@@ -27,31 +27,31 @@ spec:
 
 const REQUIRES: &str = "requires: [\"tier in (cloud, edge)\", '!spot']";
 
-fn error_of(text: &str) -> String {
+fn parse_error(text: &str) -> String {
     Manifest::parse(text).unwrap_err().to_string()
 }
 
-/// The whole manifest with one line written otherwise.
-fn with(line: &str, instead: &str) -> String {
-    assert_eq!(WHOLE.matches(line).count(), 1, "{line}");
-    error_of(&WHOLE.replace(line, instead))
+/// Returns the parse error for the full manifest with `line` replaced by `replacement`.
+fn error_with(line: &str, replacement: &str) -> String {
+    assert_eq!(FULL_MANIFEST.matches(line).count(), 1, "{line}");
+    parse_error(&FULL_MANIFEST.replace(line, replacement))
 }
 
-/// The workloads of a manifest of any kind.
+/// Parses a service or application manifest into its application name and workloads.
 fn parse_any(text: &str) -> Result<(Option<WorkloadName>, Vec<Manifest>), ManifestError> {
-    let files = workloads_of(&mut document(text)?)?;
+    let files = parse_workloads(&mut parse_document(text)?)?;
     let application = files.first().and_then(|file| file.application.clone());
     Ok((application, files.into_iter().map(|file| file.manifest).collect()))
 }
 
-/// What the mesh agrees on.
-fn agreed(text: &str) -> WorkloadSpec {
+/// Parses a service manifest into its workload specification.
+fn workload_spec(text: &str) -> WorkloadSpec {
     Manifest::parse(text).unwrap().workload(1, Vec::new(), NodeId([7; 32]))
 }
 
 #[test]
-fn a_whole_manifest_says_all_that_it_says() {
-    let Manifest { metadata, spec, .. } = Manifest::parse(WHOLE).unwrap();
+fn all_fields_of_a_full_manifest_are_parsed() {
+    let Manifest { metadata, spec, .. } = Manifest::parse(FULL_MANIFEST).unwrap();
     assert_eq!(metadata.name.as_str(), "hello");
     assert_eq!(spec.component.file(), Path::new("../components/dist/hello-http.wasm"));
     assert_eq!(spec.component.release(), None);
@@ -70,7 +70,7 @@ fn a_whole_manifest_says_all_that_it_says() {
 }
 
 #[test]
-fn what_may_be_left_out_has_a_default() {
+fn optional_fields_have_defaults() {
     let short = "apiVersion: orbweave.dev/v1alpha1\nkind: Service\nmetadata: {name: a}\nspec: {component: {file: a.wasm, release: a.release}, version: 1}\n";
     let spec = Manifest::parse(short).unwrap().spec;
     assert_eq!(spec.component.release(), Some(&PathBuf::from("a.release")));
@@ -82,136 +82,139 @@ fn what_may_be_left_out_has_a_default() {
 }
 
 #[test]
-fn an_unknown_field_is_refused_with_the_nearest_one() {
+fn unknown_field_is_rejected_with_a_suggestion() {
     assert_eq!(
-        with("  replicas: 3", "  replica: 3"),
+        error_with("  replicas: 3", "  replica: 3"),
         "manifest:8:3: spec: unknown field `replica`; did you mean `replicas`?"
     );
     assert_eq!(
-        with("apiVersion: orbweave.dev/v1alpha1", "api_version: orbweave.dev/v1alpha1"),
+        error_with("apiVersion: orbweave.dev/v1alpha1", "api_version: orbweave.dev/v1alpha1"),
         "manifest:1:1: unknown field `api_version`; did you mean `apiVersion`?"
     );
     assert_eq!(
-        with("{ cpu: 100m, memory: 64Mi }", "{ cpu: 100m, gpu: 1, disk: 5 }"),
+        error_with("{ cpu: 100m, memory: 64Mi }", "{ cpu: 100m, gpu: 1, disk: 5 }"),
         "manifest:11:27: spec.resources: unknown field `gpu`; did you mean `cpu`?"
     );
     assert_eq!(
-        with("  env:", "  colour: red\n  env:"),
-        "manifest:13:3: spec: unknown field `colour`; the fields here are: component, version, replicas, \
+        error_with("  env:", "  colour: red\n  env:"),
+        "manifest:13:3: spec: unknown field `colour`; expected one of: component, version, replicas, \
          placement, resources, limits, env, route, links, messages, uses, update, partition, health"
     );
 }
 
 #[test]
-fn a_field_that_is_missing_is_named_with_its_map() {
-    assert_eq!(with("  version: 0.10\n", ""), "manifest:6:3: spec: the field `version` is missing");
-    assert_eq!(with("kind: Service\n", ""), "manifest:1:1: the field `kind` is missing");
+fn missing_field_is_reported_with_its_parent() {
+    assert_eq!(error_with("  version: 0.10\n", ""), "manifest:6:3: spec: the field `version` is missing");
+    assert_eq!(error_with("kind: Service\n", ""), "manifest:1:1: the field `kind` is missing");
     assert_eq!(
-        with("{ host: hello.mesh, path: /, idempotent: true, deadline: 10s }", "{ idempotent: true }"),
+        error_with("{ host: hello.mesh, path: /, idempotent: true, deadline: 10s }", "{ idempotent: true }"),
         "manifest:14:10: spec.route: a route needs a `host`, a `path` or both"
     );
 }
 
 #[test]
-fn a_value_of_the_wrong_kind_is_named_with_what_it_should_be() {
+fn wrong_type_is_reported_with_the_expected_type() {
     assert_eq!(
-        with("replicas: 3", "replicas: three"),
+        error_with("replicas: 3", "replicas: three"),
         "manifest:8:13: spec.replicas: must be a whole number from 1 to 131072, or each-node, but \"three\" was given"
     );
     assert_eq!(
-        with("idempotent: true", "idempotent: maybe"),
+        error_with("idempotent: true", "idempotent: maybe"),
         "manifest:14:51: spec.route.idempotent: must be true or false, but \"maybe\" was given"
     );
     assert_eq!(
-        with("{ cpu: 100m, memory: 64Mi }", "[100m, 64Mi]"),
+        error_with("{ cpu: 100m, memory: 64Mi }", "[100m, 64Mi]"),
         "manifest:11:14: spec.resources: must be a map, but a list was given"
     );
     assert_eq!(
-        with("requires: [\"tier in (cloud, edge)\", '!spot']", "requires: tier=edge"),
+        error_with("requires: [\"tier in (cloud, edge)\", '!spot']", "requires: tier=edge"),
         "manifest:10:15: spec.placement.requires: must be a list, but \"tier=edge\" was given"
     );
     assert_eq!(
-        with("hello.mesh, path", "[a], path"),
-        "manifest:14:18: spec.route.host: must be a text, but a list was given"
+        error_with("hello.mesh, path", "[a], path"),
+        "manifest:14:18: spec.route.host: must be a string, but a list was given"
     );
 }
 
 #[test]
-fn versions_and_kinds_that_are_not_known_are_refused() {
+fn unknown_versions_and_kinds_are_rejected() {
     assert_eq!(
-        with("orbweave.dev/v1alpha1", "v1"),
-        "manifest:1:13: apiVersion: \"v1\" is not known here; write orbweave.dev/v1alpha1"
+        error_with("orbweave.dev/v1alpha1", "v1"),
+        "manifest:1:13: apiVersion: unknown value \"v1\"; write orbweave.dev/v1alpha1"
     );
     assert_eq!(
-        with("kind: Service", "kind: Deployment"),
-        "manifest:2:7: kind: \"Deployment\" is not known here; write Service"
+        error_with("kind: Service", "kind: Deployment"),
+        "manifest:2:7: kind: unknown value \"Deployment\"; write Service"
     );
 }
 
 #[test]
-fn each_bound_is_held_and_named() {
+fn each_limit_is_enforced_and_reported() {
     assert_eq!(
-        with("replicas: 3", "replicas: 131073"),
+        error_with("replicas: 3", "replicas: 131073"),
         "manifest:8:13: spec.replicas: 131073 is out of bounds: 1 to 131072 are allowed"
     );
     assert_eq!(
-        with("replicas: 3", "replicas: 0"),
-        "manifest:8:13: spec.replicas: 0 is out of bounds: 1 to 131072 are allowed; `orbweave delete` ends a workload"
+        error_with("replicas: 3", "replicas: 0"),
+        "manifest:8:13: spec.replicas: 0 is out of bounds: 1 to 131072 are allowed; use `orbweave delete` \
+         to stop a workload"
     );
-    for beyond in ["-2", "4294967296", "1.5"] {
+    for invalid in ["-2", "4294967296", "1.5"] {
         assert_eq!(
-            with("replicas: 3", &format!("replicas: {beyond}")),
+            error_with("replicas: 3", &format!("replicas: {invalid}")),
             format!(
-                "manifest:8:13: spec.replicas: must be a whole number from 1 to 131072, or each-node, but \"{beyond}\" was given"
+                "manifest:8:13: spec.replicas: must be a whole number from 1 to 131072, or each-node, but \"{invalid}\" was given"
             )
         );
     }
-    for beyond in ["0s", "2h"] {
+    for invalid in ["0s", "2h"] {
         assert_eq!(
-            with("deadline: 10s", &format!("deadline: {beyond}")),
-            format!("manifest:14:67: spec.route.deadline: {beyond} is out of bounds: 1ms to 1h are allowed")
+            error_with("deadline: 10s", &format!("deadline: {invalid}")),
+            format!("manifest:14:67: spec.route.deadline: {invalid} is out of bounds: 1ms to 1h are allowed")
         );
     }
     assert_eq!(
-        with("100m", "0.0001"),
-        "manifest:11:21: spec.resources.cpu: \"0.0001\" is no amount of CPU: write cores (2, 0.5) or thousandths of one (500m)"
+        error_with("100m", "0.0001"),
+        "manifest:11:21: spec.resources.cpu: \"0.0001\" is not a valid amount of CPU: write cores (2, 0.5) \
+         or millicores (500m)"
     );
     assert_eq!(
-        with("64Mi", "8Gi"),
+        error_with("64Mi", "8Gi"),
         "manifest:11:35: spec.resources.memory: 8Gi is out of bounds: 1Mi to 4Gi are allowed"
     );
     assert_eq!(
-        with("callTime: 2s", "callTime: 2h"),
+        error_with("callTime: 2s", "callTime: 2h"),
         "manifest:12:23: spec.limits.callTime: 2h is out of bounds: 1ms to 1h are allowed"
     );
     assert_eq!(
-        with("callTime: 2s", "callTime: 2"),
-        "manifest:12:23: spec.limits.callTime: \"2\" is no length of time: write 500ms, 10s, 5m, 1h, 7d or a sum such as 1h30m"
+        error_with("callTime: 2s", "callTime: 2"),
+        "manifest:12:23: spec.limits.callTime: \"2\" is not a valid duration: write 500ms, 10s, 5m, 1h, 7d \
+         or a sum such as 1h30m"
     );
     assert_eq!(
-        with("concurrency: 8", "concurrency: 0"),
+        error_with("concurrency: 8", "concurrency: 0"),
         "manifest:12:40: spec.limits.concurrency: 0 is out of bounds: 1 to 10000 are allowed"
     );
     assert_eq!(
-        with("name: hello", "name: Hello"),
+        error_with("name: hello", "name: Hello"),
         "manifest:4:9: metadata.name: \"Hello\" is no name: 1 to 63 lower-case letters, digits and '-', \
          beginning and ending with a letter or digit"
     );
     assert_eq!(
-        with("hello.mesh", "hello.mesh:8080"),
+        error_with("hello.mesh", "hello.mesh:8080"),
         "manifest:14:18: spec.route.host: \"hello.mesh:8080\" has a port: write hello.mesh"
     );
     assert_eq!(
-        with("path: /,", "path: api,"),
-        "manifest:14:36: spec.route.path: \"api\" is no path: it begins with '/' and has no space, '?' or '#', \
-         at most 1024 bytes"
+        error_with("path: /,", "path: api,"),
+        "manifest:14:36: spec.route.path: \"api\" is not a valid path: it must start with '/', contain no \
+         space, '?' or '#', and have at most 1024 bytes"
     );
 }
 
 #[test]
-fn a_path_may_end_in_what_stands_for_all_below_it_and_holds_no_other_wildcard() {
-    let written = |path: &str| WHOLE.replace("path: /,", &format!("path: '{path}',"));
-    for (path, means) in [
+fn route_path_allows_only_a_trailing_wildcard() {
+    let with_path = |path: &str| FULL_MANIFEST.replace("path: /,", &format!("path: '{path}',"));
+    for (path, expected) in [
         ("/hello/...", "/hello"),
         ("/a/b/*", "/a/b"),
         ("/a/**", "/a"),
@@ -219,32 +222,32 @@ fn a_path_may_end_in_what_stands_for_all_below_it_and_holds_no_other_wildcard() 
         ("/a/", "/a/"),
         ("/a...", "/a..."),
     ] {
-        assert_eq!(agreed(&written(path)).route.unwrap().path.as_deref(), Some(means), "{path}");
+        assert_eq!(workload_spec(&with_path(path)).route.unwrap().path.as_deref(), Some(expected), "{path}");
     }
     for (path, write) in [("/users/:id/...", "/users"), ("/*/x", "/"), ("/a/{id}", "/a")] {
-        let said = error_of(&written(path));
-        assert!(said.contains(&format!("write {write:?}, which holds all")), "{path}: {said}");
+        let message = parse_error(&with_path(path));
+        assert!(message.contains(&format!("write {write:?}, which matches all")), "{path}: {message}");
     }
 }
 
 #[test]
-fn a_condition_that_is_wrong_is_named_by_its_place_in_the_list() {
+fn invalid_condition_is_reported_with_its_list_index() {
     assert_eq!(
-        with("'!spot'", "tier within edge"),
+        error_with("'!spot'", "tier within edge"),
         "manifest:10:41: spec.placement.requires[1]: \"tier within edge\" is no condition: write key, !key, \
          key=value, key!=value, key in (a, b) or key notin (a, b)"
     );
     let many: Vec<_> = (0..33).map(|i| format!("k{i}")).collect();
     assert_eq!(
-        with("[\"tier in (cloud, edge)\", '!spot']", &format!("[{}]", many.join(", "))),
+        error_with("[\"tier in (cloud, edge)\", '!spot']", &format!("[{}]", many.join(", "))),
         "manifest:10:15: spec.placement.requires: more than 32 conditions"
     );
 }
 
 #[test]
-fn an_accelerator_is_needed_only_where_one_is_asked_for() {
+fn accelerator_is_required_only_if_requested() {
     let need = |resource: &str| {
-        let manifest = Manifest::parse(&WHOLE.replace("memory: 64Mi", resource)).unwrap();
+        let manifest = Manifest::parse(&FULL_MANIFEST.replace("memory: 64Mi", resource)).unwrap();
         manifest.spec.resources.need().accelerator_milli
     };
     assert_eq!(need("memory: 64Mi"), 0);
@@ -252,18 +255,18 @@ fn an_accelerator_is_needed_only_where_one_is_asked_for() {
         assert_eq!(need(&format!("accelerator: {given}")), milli, "{given}");
     }
     assert_eq!(
-        with("memory: 64Mi", "accelerator: 1001"),
+        error_with("memory: 64Mi", "accelerator: 1001"),
         "manifest:11:40: spec.resources.accelerator: 1001 is out of bounds: 0 to 1000 are allowed"
     );
     assert_eq!(
-        with("memory: 64Mi", "accelerator: one"),
-        "manifest:11:40: spec.resources.accelerator: \"one\" is no number of accelerators: write devices \
-         (1, 0.5) or thousandths of one (500m)"
+        error_with("memory: 64Mi", "accelerator: one"),
+        "manifest:11:40: spec.resources.accelerator: \"one\" is not a valid number of accelerators: write \
+         devices (1, 0.5) or thousandths of a device (500m)"
     );
 }
 
 #[test]
-fn how_a_new_generation_comes_in_reaches_the_mesh_as_it_was_written() {
+fn rollout_settings_are_copied_to_the_workload_spec() {
     let rollout = |max_unavailable, settle_ms| {
         Some(Rollout {
             max_unavailable,
@@ -275,22 +278,22 @@ fn how_a_new_generation_comes_in_reaches_the_mesh_as_it_was_written() {
         })
     };
     let given = "  update: { maxUnavailable: 2, settle: 1m30s }\n  health: /health\n";
-    let spec = agreed(&format!("{WHOLE}{given}"));
+    let spec = workload_spec(&format!("{FULL_MANIFEST}{given}"));
     assert_eq!((spec.rollout, spec.health.as_deref()), (rollout(2, 90_000), Some("/health")));
-    let spec = agreed(WHOLE);
+    let spec = workload_spec(FULL_MANIFEST);
     assert_eq!((spec.rollout, spec.health), (rollout(1, 5_000), None));
     for (replicas, quarter) in [(1, 1), (4, 1), (5, 2), (10, 3), (131_072, 32_768)] {
-        let text = WHOLE.replace("replicas: 3", &format!("replicas: {replicas}"));
-        assert_eq!(agreed(&text).rollout, rollout(quarter, 5_000), "{replicas}");
+        let text = FULL_MANIFEST.replace("replicas: 3", &format!("replicas: {replicas}"));
+        assert_eq!(workload_spec(&text).rollout, rollout(quarter, 5_000), "{replicas}");
         let settle = format!("{text}  update: {{ settle: 1ms }}\n");
-        assert_eq!(agreed(&settle).rollout, rollout(quarter, 1), "{replicas}");
+        assert_eq!(workload_spec(&settle).rollout, rollout(quarter, 1), "{replicas}");
         let number = format!("{text}  update: {{ maxUnavailable: 7 }}\n");
-        assert_eq!(agreed(&number).rollout, rollout(7, 5_000), "{replicas}");
+        assert_eq!(workload_spec(&number).rollout, rollout(7, 5_000), "{replicas}");
     }
 }
 
 #[test]
-fn what_is_wrong_in_an_update_or_a_health_check_is_named() {
+fn invalid_update_and_health_fields_are_reported() {
     for (line, error) in [
         (
             "update: { maxUnavailable: 0 }",
@@ -308,8 +311,8 @@ fn what_is_wrong_in_an_update_or_a_health_check_is_named() {
         ("update: { settle: 2h }", "21: spec.update.settle: 2h is out of bounds: 1ms to 1h are allowed"),
         (
             "update: { settle: 5 }",
-            "21: spec.update.settle: \"5\" is no length of time: write 500ms, 10s, 5m, 1h, 7d or a sum such \
-             as 1h30m",
+            "21: spec.update.settle: \"5\" is not a valid duration: write 500ms, 10s, 5m, 1h, 7d or a sum \
+             such as 1h30m",
         ),
         (
             "update: { maxUnavailble: 1 }",
@@ -317,68 +320,73 @@ fn what_is_wrong_in_an_update_or_a_health_check_is_named() {
         ),
         (
             "update: { surge: 1 }",
-            "13: spec.update: unknown field `surge`; the fields here are: maxUnavailable, settle",
+            "13: spec.update: unknown field `surge`; expected one of: maxUnavailable, settle",
         ),
         ("update: fast", "11: spec.update: must be a map, but \"fast\" was given"),
         (
             "health: health",
-            "11: spec.health: \"health\" is no path: it begins with '/' and has no space, '?' or '#', at most \
-             1024 bytes",
+            "11: spec.health: \"health\" is not a valid path: it must start with '/', contain no space, '?' \
+             or '#', and have at most 1024 bytes",
         ),
-        ("health: [/health]", "11: spec.health: must be a text, but a list was given"),
+        ("health: [/health]", "11: spec.health: must be a string, but a list was given"),
     ] {
-        let text = with("  env:", &format!("  {line}\n  env:"));
+        let text = error_with("  env:", &format!("  {line}\n  env:"));
         assert_eq!(text, format!("manifest:13:{error}"), "{line}");
     }
     let long = format!("  health: /{}\n  env:", "x".repeat(1024));
-    assert!(with("  env:", &long).starts_with("manifest:13:11: spec.health: \"/xxx"));
+    assert!(error_with("  env:", &long).starts_with("manifest:13:11: spec.health: \"/xxx"));
 }
 
 #[test]
-fn the_environment_is_bounded_in_names_values_and_number() {
+fn env_names_values_and_count_are_limited() {
     assert_eq!(
-        with("PORT:", "8PORT:"),
-        "manifest:13:27: spec.env: \"8PORT\" is no name of a variable: 1 to 128 letters, digits and '_', no digit first"
+        error_with("PORT:", "8PORT:"),
+        "manifest:13:27: spec.env: \"8PORT\" is not a valid variable name: use 1 to 128 letters, digits and \
+         '_', not starting with a digit"
     );
     let long = "x".repeat(4097);
     assert_eq!(
-        with("GREETING: hello", &format!("GREETING: {long}")),
-        "manifest:13:20: spec.env.GREETING: a value may have 4096 bytes, none of them 0, but has 4097"
+        error_with("GREETING: hello", &format!("GREETING: {long}")),
+        "manifest:13:20: spec.env.GREETING: a value must have at most 4096 bytes and no NUL byte; this one \
+         has 4097 bytes"
     );
     let many: Vec<_> = (0..65).map(|i| format!("K{i}: v")).collect();
     assert_eq!(
-        with("{ GREETING: hello, PORT: 8080, DEBUG: no }", &format!("{{ {} }}", many.join(", "))),
-        "manifest:13:8: spec.env: 65 variables are more than the 64 allowed"
+        error_with("{ GREETING: hello, PORT: 8080, DEBUG: no }", &format!("{{ {} }}", many.join(", "))),
+        "manifest:13:8: spec.env: too many variables: 65, but the limit is 64"
     );
 }
 
 #[test]
-fn yaml_that_is_more_than_a_manifest_takes_is_refused() {
+fn unsupported_yaml_features_are_rejected() {
     assert_eq!(
-        with("kind: Service", "kind: Service\nkind: Service"),
-        "manifest:3:1: `kind` is given twice, first on line 2; leave one"
+        error_with("kind: Service", "kind: Service\nkind: Service"),
+        "manifest:3:1: `kind` is given twice, first on line 2; remove one"
     );
     assert!(
-        with("replicas: 3", "replicas: &r 3")
-            .ends_with(": an anchor is more YAML than a manifest takes; write the value itself")
+        error_with("replicas: 3", "replicas: &r 3")
+            .ends_with(": an anchor is not supported in a manifest; write the value itself")
     );
     assert!(
-        with("replicas: 3", "replicas: !!int 3")
-            .ends_with(": a tag is more YAML than a manifest takes; write the value itself")
+        error_with("replicas: 3", "replicas: !!int 3")
+            .ends_with(": a tag is not supported in a manifest; write the value itself")
     );
-    let twice = error_of(&format!("{WHOLE}---\n{WHOLE}"));
-    assert_eq!(twice, "manifest:15:1: a second document begins here; give each its own file");
-    assert_eq!(error_of(""), "manifest: the manifest is empty");
-    assert_eq!(error_of("# nothing\n"), "manifest: the manifest is empty");
-    assert!(error_of("a: [1, 2").starts_with("manifest:"), "no panic on what is no YAML");
+    let twice = parse_error(&format!("{FULL_MANIFEST}---\n{FULL_MANIFEST}"));
+    assert_eq!(twice, "manifest:15:1: a second YAML document starts here; put each document in its own file");
+    assert_eq!(parse_error(""), "manifest: the manifest is empty");
+    assert_eq!(parse_error("# nothing\n"), "manifest: the manifest is empty");
+    assert!(parse_error("a: [1, 2").starts_with("manifest:"), "invalid YAML does not cause a panic");
     let deep = format!("{}{}", "[".repeat(20), "]".repeat(20));
-    assert_eq!(error_of(&deep), "manifest:1:18: nested deeper than 16 levels");
-    assert!(error_of(&"[".repeat(10_000)).starts_with("manifest:"), "no overflow either");
-    assert!(error_of(&" ".repeat(300_000)).contains("300000 bytes are more than the 262144"));
+    assert_eq!(parse_error(&deep), "manifest:1:18: nested deeper than 16 levels");
+    assert!(
+        parse_error(&"[".repeat(10_000)).starts_with("manifest:"),
+        "deep nesting does not overflow the stack"
+    );
+    assert!(parse_error(&" ".repeat(300_000)).contains("has 300000 bytes, but the limit is 262144"));
 }
 
 #[test]
-fn a_file_that_cannot_be_read_is_named() {
+fn unreadable_file_is_reported_with_its_path() {
     let error = ManifestFile::read(Path::new("/nowhere/hello.yaml")).unwrap_err().to_string();
     assert!(error.starts_with("/nowhere/hello.yaml: cannot be read: "), "{error}");
 }
@@ -409,13 +417,13 @@ spec:
 ";
 
 #[test]
-fn an_application_is_its_services_under_its_name() {
+fn application_expands_to_services_prefixed_with_its_name() {
     let (application, services) = parse_any(SHOP).unwrap();
     assert_eq!(application.unwrap().as_str(), "shop");
     let [prices, web] = &services[..] else { panic!("{services:?}") };
     assert_eq!((prices.metadata.name.as_str(), web.metadata.name.as_str()), ("shop-prices", "shop-web"));
     assert_eq!((web.metadata.namespace.as_str(), web.spec.version.0.as_str()), ("sales", "1"));
-    // Its own parts go by their short names, all others by their own.
+    // Short names of the application's own components are prefixed. Other names are unchanged.
     let linked: Vec<&str> = web.spec.links.iter().map(|link| link.workload.as_str()).collect();
     assert_eq!(linked, ["shop-prices", "warehouse"]);
     let apart: Vec<&str> = web.spec.placement.apart_from.iter().map(WorkloadName::as_str).collect();
@@ -426,13 +434,16 @@ fn an_application_is_its_services_under_its_name() {
 }
 
 #[test]
-fn mistakes_in_an_application_are_named() {
+fn errors_in_an_application_are_reported() {
     let error = |from: &str, to: &str| {
         assert_eq!(SHOP.matches(from).count(), 1, "{from}");
         parse_any(&SHOP.replace(from, to)).unwrap_err().to_string()
     };
-    let said = error("\"shop:prices/lookup\"", "prices");
-    assert!(said.contains("spec.components.web.links[0].import: \"prices\" is no interface"), "{said}");
+    let message = error("\"shop:prices/lookup\"", "prices");
+    assert!(
+        message.contains("spec.components.web.links[0].import: \"prices\" is not a valid interface"),
+        "{message}"
+    );
     assert!(
         error("version: 2", "verzion: 2").contains("did you mean `version`"),
         "{}",
@@ -441,20 +452,23 @@ fn mistakes_in_an_application_are_named() {
     let long = "x".repeat(60);
     assert!(error("name: shop", &format!("name: {long}")).contains("is too long for the name of a workload"));
     let none = "apiVersion: orbweave.dev/v1alpha1\nkind: Application\nmetadata: { name: shop }\nspec: { components: {} }\n";
-    let said = parse_any(none).unwrap_err().to_string();
-    assert!(said.contains("0 components; 1 to 64 may be"), "{said}");
-    let said = error("kind: Application", "kind: App");
-    assert!(said.contains("2:7: kind: \"App\" is not known here") && said.contains("Application"), "{said}");
+    let message = parse_any(none).unwrap_err().to_string();
+    assert!(message.contains("must have 1 to 64 components, but has 0"), "{message}");
+    let message = error("kind: Application", "kind: App");
+    assert!(
+        message.contains("2:7: kind: unknown value \"App\"") && message.contains("Application"),
+        "{message}"
+    );
     assert!(error("kind: Application", "kind: Jobs").contains("job run -f"));
 }
 
 #[test]
 fn the_examples_are_accepted() {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../examples");
+    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../examples");
     for name in ["hello", "sea-watch", "greeter"] {
-        let files = ManifestFile::read(&folder.join(format!("{name}.yaml"))).unwrap();
+        let files = ManifestFile::read(&dir.join(format!("{name}.yaml"))).unwrap();
         assert_eq!(files[0].manifest.metadata.name.as_str(), name);
     }
-    let files = ManifestFile::read(&folder.join("welcome.yaml")).unwrap();
+    let files = ManifestFile::read(&dir.join("welcome.yaml")).unwrap();
     assert_eq!(files.len(), 2);
 }

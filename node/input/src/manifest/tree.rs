@@ -1,35 +1,35 @@
-//! YAML as a tree in which every key and value knows its line and column.
+//! Parses YAML into a tree that records the line and column of every key and value.
 //!
-//! Scalars stay text: what a field takes decides how it is read, so `version: 1.10`
-//! stays `1.10` and `country: no` stays `no`.
+//! Scalars are kept as strings and interpreted by the field that receives them, so `version: 1.10` stays
+//! `1.10` and `country: no` stays `no`.
 
-use super::broken;
-use super::characters::Stray;
+use super::confusables::Confusable;
 use super::error::ManifestError;
+use super::syntax_error;
 use serde_saphyr::granit_parser::{Event, Marker, Options, Parser, ScalarStyle, Span, StrInput};
 use std::collections::HashMap;
 
-/// The largest manifest.
+/// Maximum size of a manifest.
 pub(super) const MANIFEST_BYTES_MAX: usize = 256 * 1024;
-/// How deep one may nest.
+/// Maximum nesting depth of a manifest.
 const DEPTH_MAX: usize = 16;
 
-/// A line and a column, both counted from 1.
+/// A position in a file. Lines and columns are counted from 1.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Place {
-    /// The line.
+    /// The line number.
     pub line: usize,
-    /// The column.
+    /// The column number.
     pub column: usize,
 }
 
 impl Place {
-    /// A parser counts columns from 0.
-    pub(super) fn of(marker: &Marker) -> Self {
+    /// Converts a parser position, whose columns are counted from 0.
+    pub(super) fn from_marker(marker: &Marker) -> Self {
         Self { line: marker.line(), column: marker.col() + 1 }
     }
 
-    /// Where a text ends that begins here.
+    /// Returns the position just after `text`, if `text` starts at this position.
     pub(super) fn after(self, text: &str) -> Self {
         match text.rsplit_once('\n') {
             Some((lines, last)) => {
@@ -40,19 +40,19 @@ impl Place {
     }
 }
 
-/// A value and where it begins.
+/// A YAML value and its start position.
 #[derive(Debug)]
 pub(super) struct Node {
     pub(super) place: Place,
     pub(super) value: Value,
-    /// Of a scalar: what may be wrong with it, should it not be accepted.
-    pub(super) stray: Option<Stray>,
+    /// The first confusable character in a scalar. It is reported as the cause if the value is rejected.
+    pub(super) confusable: Option<Confusable>,
 }
 
 #[derive(Debug)]
 pub(super) enum Value {
     Null,
-    /// Text and whether it was written without quotes.
+    /// A scalar's text, and whether it was unquoted.
     Scalar(String, bool),
     List(Vec<Node>),
     Map(Vec<(Key, Node)>),
@@ -62,24 +62,24 @@ pub(super) enum Value {
 pub(super) struct Key {
     pub(super) place: Place,
     pub(super) name: String,
-    pub(super) stray: Option<Stray>,
+    pub(super) confusable: Option<Confusable>,
 }
 
 impl Node {
-    /// The value of a key, where this is a map that has it.
+    /// Returns the value of the key `name`, if this node is a map that contains it.
     pub(super) fn get(&self, name: &str) -> Option<&Node> {
         let Value::Map(entries) = &self.value else { return None };
         entries.iter().find(|(key, _)| key.name == name).map(|(_, node)| node)
     }
 
-    /// The same, taken out.
+    /// Removes the key `name` from this map, and returns its value.
     pub(super) fn take(&mut self, name: &str) -> Option<Node> {
         let Value::Map(entries) = &mut self.value else { return None };
-        let place = entries.iter().position(|(key, _)| key.name == name)?;
-        Some(entries.remove(place).1)
+        let index = entries.iter().position(|(key, _)| key.name == name)?;
+        Some(entries.remove(index).1)
     }
 
-    /// The entries of a list that a key has.
+    /// Returns the items of the list under the key `name`, or an empty slice if there is no such list.
     pub(super) fn items(&self, name: &str) -> &[Node] {
         match self.get(name).map(|node| &node.value) {
             Some(Value::List(items)) => items,
@@ -87,7 +87,7 @@ impl Node {
         }
     }
 
-    /// The text of a scalar.
+    /// Returns the text of this node, if it is a scalar.
     pub(super) fn text(&self) -> Option<&str> {
         match &self.value {
             Value::Scalar(text, _) => Some(text),
@@ -97,7 +97,7 @@ impl Node {
 }
 
 impl Value {
-    /// For messages: what was found.
+    /// Describes the value for an error message.
     pub(super) fn describe(&self) -> String {
         match self {
             Value::Null => "nothing".into(),
@@ -111,43 +111,43 @@ impl Value {
     }
 }
 
-/// Reads exactly one document.
+/// Parses a text that must contain exactly one YAML document.
 pub(super) fn parse(text: &str) -> Result<Node, ManifestError> {
     let (document, next) = parse_first(text)?;
     match next {
-        Some(place) => Err(second_document(place)),
+        Some(place) => Err(second_document_error(place)),
         None => Ok(document),
     }
 }
 
-pub(super) fn second_document(place: Place) -> ManifestError {
-    ManifestError::at(place, "a second document begins here").help("give each its own file")
+pub(super) fn second_document_error(place: Place) -> ManifestError {
+    ManifestError::at(place, "a second YAML document starts here").help("put each document in its own file")
 }
 
-/// Reads the first document, and says where another one begins. One in which nothing is, as after
-/// a closing `---`, is none.
+/// Parses the first document, and returns the position of the second one, if any. Empty documents, such as
+/// after a trailing `---`, are ignored.
 pub(super) fn parse_first(text: &str) -> Result<(Node, Option<Place>), ManifestError> {
     first_document(text, false)
 }
 
-/// The first document with the YAML that a manifest does not take: only to tell whose it is. An alias
-/// is not followed, so that a small text makes no large tree.
-pub(super) fn outline(text: &str) -> Option<Node> {
+/// Parses the first document, tolerating YAML features that manifests do not support. Used only to identify
+/// other platforms' manifests. Aliases are not expanded, so a small text cannot produce a large tree.
+pub(super) fn parse_lenient(text: &str) -> Option<Node> {
     first_document(text, true).ok().map(|(document, _)| document)
 }
 
 fn first_document(text: &str, is_lenient: bool) -> Result<(Node, Option<Place>), ManifestError> {
     check_size(text)?;
-    let mut events = Events { text, parser: parser(text), is_lenient };
+    let mut events = TreeBuilder { text, parser: parser(text), is_lenient };
     let mut document: Option<Node> = None;
-    let mut begins = Place { line: 1, column: 1 };
+    let mut document_start = Place { line: 1, column: 1 };
     while let Some((event, span)) = events.next()? {
         match event {
             Event::StreamEnd => break,
-            Event::DocumentStart(..) => begins = place_of(&span),
-            event if is_node(&event) && !is_nothing(&event) => match document {
-                Some(document) => return Ok((document, Some(begins))),
-                None => document = Some(events.node(event, &span, 0)?),
+            Event::DocumentStart(..) => document_start = span_start(&span),
+            event if is_node(&event) && !is_null(&event) => match document {
+                Some(document) => return Ok((document, Some(document_start))),
+                None => document = Some(events.parse_node(event, &span, 0)?),
             },
             _ => {}
         }
@@ -159,100 +159,99 @@ pub(super) fn check_size(text: &str) -> Result<(), ManifestError> {
     if text.len() <= MANIFEST_BYTES_MAX {
         return Ok(());
     }
-    let message =
-        format!("{} bytes are more than the {MANIFEST_BYTES_MAX} that a manifest may have", text.len());
+    let message = format!("the manifest has {} bytes, but the limit is {MANIFEST_BYTES_MAX}", text.len());
     Err(ManifestError::new(message))
 }
 
-/// What reads a manifest as YAML.
+/// Creates a YAML parser with the options used for manifests.
 pub(super) fn parser(text: &str) -> Parser<'_, StrInput<'_>> {
     let mut options = Options::default();
-    // Only so many in a row would be taken.
+    // With comment events enabled, the parser would limit the number of consecutive comments.
     options.set_emit_comments(false);
     Parser::new_from_str_with_options(text, options)
 }
 
-struct Events<'a> {
+struct TreeBuilder<'a> {
     text: &'a str,
     parser: Parser<'a, StrInput<'a>>,
-    /// Whether anchors, aliases, tags and repeated keys pass.
+    /// Whether anchors, aliases, tags and duplicate keys are tolerated.
     is_lenient: bool,
 }
 
-impl<'a> Events<'a> {
+impl<'a> TreeBuilder<'a> {
     fn next(&mut self) -> Result<Option<(Event<'a>, Span)>, ManifestError> {
-        self.parser.next_event().transpose().map_err(|error| broken::not_yaml(self.text, &error))
+        self.parser.next_event().transpose().map_err(|error| syntax_error::from_scan_error(self.text, &error))
     }
 
-    /// The next event inside a list or a map.
-    fn inner(&mut self) -> Result<(Event<'a>, Span), ManifestError> {
+    /// Returns the next event inside a list or map. Fails at the end of the input.
+    fn next_required(&mut self) -> Result<(Event<'a>, Span), ManifestError> {
         self.next()?.ok_or_else(|| ManifestError::new("the manifest ends in the middle of a value"))
     }
 
-    fn node(&mut self, event: Event<'a>, span: &Span, depth: usize) -> Result<Node, ManifestError> {
-        let place = place_of(span);
+    fn parse_node(&mut self, event: Event<'a>, span: &Span, depth: usize) -> Result<Node, ManifestError> {
+        let place = span_start(span);
         if depth > DEPTH_MAX {
             return Err(ManifestError::at(place, format!("nested deeper than {DEPTH_MAX} levels")));
         }
-        let mut stray = None;
+        let mut confusable = None;
         let value = match event {
-            _ if is_nothing(&event) => Value::Null,
+            _ if is_null(&event) => Value::Null,
             Event::Scalar(text, style, anchor, tag) => {
-                self.refuse_extras(anchor, tag.is_some(), place)?;
-                stray = self.stray(span);
+                self.reject_anchor_or_tag(anchor, tag.is_some(), place)?;
+                confusable = self.find_confusable(span);
                 Value::Scalar(text.into_owned(), style == ScalarStyle::Plain)
             }
             Event::SequenceStart(_, anchor, tag) => {
-                self.refuse_extras(anchor, tag.is_some(), place)?;
-                self.list(depth)?
+                self.reject_anchor_or_tag(anchor, tag.is_some(), place)?;
+                self.parse_list(depth)?
             }
             Event::MappingStart(_, anchor, tag) => {
-                self.refuse_extras(anchor, tag.is_some(), place)?;
-                self.map(depth)?
+                self.reject_anchor_or_tag(anchor, tag.is_some(), place)?;
+                self.parse_map(depth)?
             }
             _ if self.is_lenient => Value::Null,
-            _ => return Err(extra("an alias", place)),
+            _ => return Err(unsupported_feature_error("an alias", place)),
         };
-        Ok(Node { place, value, stray })
+        Ok(Node { place, value, confusable })
     }
 
-    fn list(&mut self, depth: usize) -> Result<Value, ManifestError> {
+    fn parse_list(&mut self, depth: usize) -> Result<Value, ManifestError> {
         let mut items = Vec::new();
         loop {
-            match self.inner()? {
+            match self.next_required()? {
                 (Event::SequenceEnd, _) => return Ok(Value::List(items)),
-                (event, span) if is_node(&event) => items.push(self.node(event, &span, depth + 1)?),
+                (event, span) if is_node(&event) => items.push(self.parse_node(event, &span, depth + 1)?),
                 _ => {}
             }
         }
     }
 
-    fn map(&mut self, depth: usize) -> Result<Value, ManifestError> {
+    fn parse_map(&mut self, depth: usize) -> Result<Value, ManifestError> {
         let mut entries: Vec<(Key, Node)> = Vec::new();
         let mut key: Option<Key> = None;
         let mut lines: HashMap<String, usize> = HashMap::new();
         loop {
-            match self.inner()? {
+            match self.next_required()? {
                 (Event::MappingEnd, _) => return Ok(Value::Map(entries)),
                 (event, span) if is_node(&event) => match key.take() {
-                    Some(key) => entries.push((key, self.node(event, &span, depth + 1)?)),
+                    Some(key) => entries.push((key, self.parse_node(event, &span, depth + 1)?)),
                     None => {
-                        let place = place_of(&span);
+                        let place = span_start(&span);
                         let name = match event {
                             Event::Scalar(name, ..) => name.into_owned(),
                             Event::Alias(_) if self.is_lenient => String::new(),
                             _ => {
-                                let error = ManifestError::at(place, "a field's name must be a text");
-                                return Err(broken::with_cause(error, self.text, place));
+                                let error = ManifestError::at(place, "a field name must be a string");
+                                return Err(syntax_error::with_cause(error, self.text, place));
                             }
                         };
                         if let Some(first) = lines.insert(name.clone(), place.line)
                             && !self.is_lenient
                         {
                             let message = format!("`{name}` is given twice, first on line {first}");
-                            return Err(ManifestError::at(place, message).help("leave one"));
+                            return Err(ManifestError::at(place, message).help("remove one"));
                         }
-                        key = Some(Key { place, name, stray: self.stray(&span) });
+                        key = Some(Key { place, name, confusable: self.find_confusable(&span) });
                     }
                 },
                 _ => {}
@@ -260,18 +259,18 @@ impl<'a> Events<'a> {
         }
     }
 
-    fn refuse_extras(&self, anchor: usize, tagged: bool, place: Place) -> Result<(), ManifestError> {
+    fn reject_anchor_or_tag(&self, anchor: usize, tagged: bool, place: Place) -> Result<(), ManifestError> {
         match (anchor != 0, tagged) {
             _ if self.is_lenient => Ok(()),
-            (true, _) => Err(extra("an anchor", place)),
-            (_, true) => Err(extra("a tag", place)),
+            (true, _) => Err(unsupported_feature_error("an anchor", place)),
+            (_, true) => Err(unsupported_feature_error("a tag", place)),
             _ => Ok(()),
         }
     }
 
-    /// The first character of a scalar that is probably not meant.
-    fn stray(&self, span: &Span) -> Option<Stray> {
-        Stray::in_value(place_of(span), span.slice(self.text)?)
+    /// Finds the first confusable character in a scalar.
+    fn find_confusable(&self, span: &Span) -> Option<Confusable> {
+        Confusable::find_in_value(span_start(span), span.slice(self.text)?)
     }
 }
 
@@ -279,16 +278,16 @@ fn is_node(event: &Event<'_>) -> bool {
     matches!(event, Event::Scalar(..) | Event::SequenceStart(..) | Event::MappingStart(..) | Event::Alias(_))
 }
 
-/// Whether no value is written, or one that says so.
-fn is_nothing(event: &Event<'_>) -> bool {
+/// Returns whether the event is a null value: empty, `~` or `null`.
+fn is_null(event: &Event<'_>) -> bool {
     matches!(event, Event::Scalar(text, ScalarStyle::Plain, 0, None) if matches!(&**text, "" | "~" | "null"))
 }
 
-fn place_of(span: &Span) -> Place {
-    Place::of(&span.start)
+fn span_start(span: &Span) -> Place {
+    Place::from_marker(&span.start)
 }
 
-fn extra(what: &str, place: Place) -> ManifestError {
-    ManifestError::at(place, format!("{what} is more YAML than a manifest takes"))
+fn unsupported_feature_error(feature: &str, place: Place) -> ManifestError {
+    ManifestError::at(place, format!("{feature} is not supported in a manifest"))
         .help("write the value itself")
 }

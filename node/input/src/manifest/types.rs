@@ -1,4 +1,4 @@
-//! What a manifest says. The JSON Schema is drawn from these types and their comments.
+//! The types of a service manifest. The JSON Schema is generated from them and their doc comments.
 
 use super::field::{
     self, COMPONENTS_MAX, EnvValue, InterfaceName, LabelKey, PathPrefix, Version, bounded_list,
@@ -20,38 +20,38 @@ use std::fmt;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// A service: a signed component that answers HTTP requests or calls, in several replicas.
+/// A service: a signed component that runs as one or more replicas and handles HTTP requests or calls.
 #[derive(Debug, Clone, PartialEq, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Manifest {
-    /// The version of this format.
+    /// The version of the manifest format.
     pub api_version: ApiVersion,
-    /// What is described.
+    /// The kind of manifest.
     pub kind: Kind,
-    /// What it is called.
+    /// The service's name and namespace.
     pub metadata: Metadata,
-    /// What is wanted.
+    /// The service's specification.
     pub spec: ServiceSpec,
 }
 
-/// Versions of the format.
+/// The version of the manifest format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, JsonSchema)]
 #[schemars(inline)]
 pub enum ApiVersion {
-    /// The first one.
+    /// The first version.
     #[serde(rename = "orbweave.dev/v1alpha1")]
     V1Alpha1,
 }
 
-/// Kinds of manifest.
+/// The kind of a service manifest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, JsonSchema)]
 #[schemars(inline)]
 pub enum Kind {
-    /// A component that answers requests.
+    /// A component that handles requests.
     Service,
 }
 
-/// What a workload is called.
+/// The name and namespace of a workload.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Metadata {
@@ -59,86 +59,86 @@ pub struct Metadata {
     #[serde(deserialize_with = "field::parsed")]
     #[schemars(with = "String", regex(pattern = field::NAME_PATTERN), length(min = 1, max = limit::NAME_BYTES_MAX))]
     pub name: WorkloadName,
-    /// Whose it is; `orbweave quota` bounds what all workloads of a namespace together may have.
+    /// The workload's namespace. `orbweave quota` limits the total resources of all workloads in a namespace.
     #[serde(default, deserialize_with = "field::parsed")]
     #[schemars(with = "String", regex(pattern = field::NAME_PATTERN), length(min = 1, max = limit::NAME_BYTES_MAX))]
     pub namespace: Namespace,
 }
 
-/// What is wanted of a service.
+/// The specification of a service.
 #[derive(Debug, Clone, PartialEq, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct ServiceSpec {
     /// The component: a path relative to the manifest, an image in a registry such as
-    /// `registry.example/team/app:1.2`, or a map that also names a signed release.
+    /// `registry.example/team/app:1.2`, or a map that also specifies a signed release.
     pub component: ComponentSource,
-    /// The version of the component, as its release states it.
+    /// The version of the component, as stated in its release.
     #[serde(deserialize_with = "field::parsed")]
     #[schemars(with = "String", regex(pattern = "^[A-Za-z0-9][A-Za-z0-9.+_-]*$"), length(min = 1, max = field::VERSION_BYTES_MAX))]
     pub version: Version,
-    /// How many replicas run at once; `each-node` for one on each node that can take it.
+    /// The number of replicas, or `each-node` for one replica on each eligible node.
     #[serde(default = "Replicas::one")]
     pub replicas: Replicas,
-    /// Where replicas may run.
+    /// The rules that determine which nodes run the replicas.
     #[serde(default)]
     pub placement: Placement,
-    /// What each replica needs; a node takes no more than it has.
+    /// The resources that each replica requires. A node accepts replicas only up to its capacity.
     #[serde(default)]
     pub resources: ResourceNeed,
-    /// What a replica is stopped at.
+    /// The limits on each replica's call time and concurrency.
     #[serde(default)]
     pub limits: Limits,
     /// Environment variables of the component.
     #[serde(default, deserialize_with = "field::environment")]
     #[schemars(extend("maxProperties" = field::ENV_MAX))]
     pub env: BTreeMap<String, EnvValue>,
-    /// Where HTTP requests for it come in; without one it only answers calls.
+    /// The HTTP route to the service. Without a route, the service handles only calls.
     #[serde(default, deserialize_with = "route")]
     pub route: Option<Route>,
-    /// Interfaces that the component imports and another workload answers.
+    /// Interfaces that the component imports from other workloads.
     #[serde(default, deserialize_with = "links")]
     #[schemars(length(max = workload::LINKS_MAX))]
     pub links: Vec<Link>,
-    /// Topics of the messages that it publishes and gets.
+    /// The topics that the service publishes and subscribes to.
     #[serde(default)]
     pub messages: Messages,
-    /// What it may use of the world outside the mesh.
+    /// The external resources that the service may use.
     #[serde(default)]
     pub uses: Uses,
-    /// How a new generation that changes what runs takes the place of the one before.
+    /// The rolling update settings, which apply when a change requires new instances.
     #[serde(default)]
     pub update: Update,
-    /// What becomes of replicas while nodes do not hear one another.
-    #[serde(default, deserialize_with = "partition::consistent")]
+    /// The behaviour of the replicas during a network partition.
+    #[serde(default, deserialize_with = "partition::deserialize_validated")]
     pub partition: Partition,
-    /// The path that must answer, with a status below 400, before an instance counts as running,
-    /// and from then on.
+    /// The path of the health check. It must return a status below 400 before an instance counts as running,
+    /// and for as long as it runs.
     #[serde(default, deserialize_with = "field::parsed_option")]
     #[schemars(with = "Option<String>", regex(pattern = "^/"), length(max = field::PATH_BYTES_MAX))]
     pub health: Option<PathPrefix>,
 }
 
-/// An interface that the component imports, and who answers it.
+/// A link from an interface that the component imports to the workload that exports it.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Link {
-    /// The interface as the component names it, with or without its version.
+    /// The name of the imported interface, with or without its version.
     #[serde(deserialize_with = "field::parsed")]
     #[schemars(with = "String", regex(pattern = "^[^/]+:[^/]+/[^/]+$"), length(max = workload::IMPORT_BYTES_MAX))]
     pub import: InterfaceName,
-    /// The workload that exports it.
+    /// The workload that exports the interface.
     #[serde(deserialize_with = "field::parsed")]
     #[schemars(with = "String", regex(pattern = field::NAME_PATTERN), length(min = 1, max = limit::NAME_BYTES_MAX))]
     pub workload: WorkloadName,
 }
 
-/// Where the component comes from.
+/// The source of a component.
 #[derive(Debug, Clone, PartialEq, Eq, JsonSchema)]
 #[schemars(untagged)]
 pub enum ComponentSource {
-    /// The `.wasm` file, relative to the manifest, or an image in a registry; `deploy` signs a release of it.
+    /// A `.wasm` file relative to the manifest, or an image in a registry. `deploy` signs a release for it.
     File(PathBuf),
-    /// The file and a release of it that was signed elsewhere.
+    /// A component with a pre-signed release.
     Released(ReleasedComponent),
 }
 
@@ -146,31 +146,32 @@ pub enum ComponentSource {
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct ReleasedComponent {
-    /// The `.wasm` file, relative to the manifest, or an image in a registry.
+    /// A `.wasm` file relative to the manifest, or an image in a registry.
     pub file: PathBuf,
-    /// The release that `orbweave sign` wrote, relative to the manifest; without it `deploy` signs one.
+    /// The release file created by `orbweave sign`, relative to the manifest. If omitted, `deploy` signs a
+    /// release.
     #[serde(default)]
     pub release: Option<PathBuf>,
 }
 
-/// Where replicas may run.
+/// The rules that determine which nodes run a workload's replicas.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Placement {
-    /// Conditions on a node's labels that all must hold: `key`, `!key`, `key=value`, `key!=value`,
-    /// `key in (a, b)`, `key notin (a, b)`.
+    /// Label conditions that a node must all meet: `key`, `!key`, `key=value`, `key!=value`, `key in (a, b)`
+    /// or `key notin (a, b)`.
     #[serde(default, deserialize_with = "field::requires")]
     #[schemars(with = "Vec<String>", length(max = limit::SELECTOR_TERMS_MAX))]
     pub requires: Selector,
-    /// Conditions that a place should meet: they rank places and refuse none.
+    /// Preferred label conditions, which rank nodes without excluding any.
     #[serde(default, deserialize_with = "prefers")]
     #[schemars(length(max = policy::PREFERENCES_MAX))]
     pub prefers: Vec<Preference>,
-    /// Over what the replicas are spread, the most important first.
+    /// The labels to spread the replicas over, most important first.
     #[serde(default, deserialize_with = "spread")]
     #[schemars(length(max = policy::SPREADS_MAX))]
     pub spread: Vec<Spread>,
-    /// Workloads that no node may hold that holds this one.
+    /// Workloads that must not share a node with this workload.
     #[serde(default, deserialize_with = "field::apart_from")]
     #[schemars(
         with = "Vec<String>",
@@ -178,88 +179,91 @@ pub struct Placement {
         inner(regex(pattern = field::NAME_PATTERN), length(min = 1, max = limit::NAME_BYTES_MAX))
     )]
     pub apart_from: Vec<WorkloadName>,
-    /// What the replicas shall be near, by round trip.
+    /// Targets that the replicas should be close to, measured by round-trip time.
     #[serde(default, deserialize_with = "near")]
     #[schemars(length(max = policy::NEAR_MAX))]
     pub near: Vec<Near>,
 }
 
-/// Conditions that a place should meet, and how much that counts.
+/// A weighted preference for nodes that meet label conditions.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Preference {
-    /// Conditions on a node's labels, written as in `requires`. It counts where all of them hold.
+    /// Label conditions in the same format as `requires`. The preference applies to nodes that meet all of
+    /// them.
     #[serde(deserialize_with = "field::conditions")]
     #[schemars(with = "Vec<String>", length(min = 1, max = limit::SELECTOR_TERMS_MAX))]
     pub wants: Selector,
-    /// How much it counts; the most counts as much as one replica less on that node.
-    #[serde(default = "fifty", deserialize_with = "field::weight")]
+    /// The weight of the preference. The maximum weight counts as much as one replica fewer on the node.
+    #[serde(default = "default_weight", deserialize_with = "field::weight")]
     #[schemars(range(min = 1, max = policy::WEIGHT_MAX))]
     pub weight: u32,
 }
 
-fn fifty() -> u32 {
+fn default_weight() -> u32 {
     50
 }
 
-/// Replicas are spread over the values of a label, or over nodes. Without a bound it is a wish.
+/// Spreads replicas over the values of a label, or over nodes. Without `atMost` or `maxSkew`, this is only a
+/// preference.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Spread {
-    /// The label's key, or `node` for the nodes themselves.
+    /// The label key, or `node` to spread over individual nodes.
     #[serde(deserialize_with = "field::parsed")]
     #[schemars(with = "String", regex(pattern = "^[A-Za-z0-9._/-]+$"), length(min = 1, max = limit::LABEL_BYTES_MAX))]
     pub over: LabelKey,
-    /// Replicas that one value may have.
+    /// The maximum number of replicas per label value.
     #[serde(default, deserialize_with = "field::replicas_option")]
     #[schemars(range(min = 1, max = limit::REPLICAS_MAX))]
     pub at_most: Option<u32>,
-    /// By how many replicas one value may be ahead of the one that has fewest.
+    /// The maximum difference between the replica counts of any two label values.
     #[serde(default, deserialize_with = "field::replicas_option")]
     #[schemars(range(min = 1, max = limit::REPLICAS_MAX))]
     pub max_skew: Option<u32>,
 }
 
-/// A place that replicas shall be near: one of `workload`, `labels` and `node`.
+/// A target that replicas should be close to. Specify exactly one of `workload`, `labels` and `node`.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[schemars(extend("oneOf" = [{ "required": ["workload"] }, { "required": ["labels"] }, { "required": ["node"] }]))]
 pub struct Near {
-    /// Near the nearest node that runs this workload.
+    /// Targets the nearest node that runs this workload.
     #[serde(default, deserialize_with = "field::parsed_option")]
     #[schemars(with = "Option<String>", regex(pattern = field::NAME_PATTERN), length(min = 1, max = limit::NAME_BYTES_MAX))]
     pub workload: Option<WorkloadName>,
-    /// Near the nearest node for which all of these conditions hold, written as in `requires`.
+    /// Targets the nearest node that meets all of these label conditions, in the same format as `requires`.
     #[serde(default, deserialize_with = "field::conditions_option")]
     #[schemars(with = "Option<Vec<String>>", length(min = 1, max = limit::SELECTOR_TERMS_MAX))]
     pub labels: Option<Selector>,
-    /// Near the node with this id.
+    /// Targets the node with this id.
     #[serde(default, deserialize_with = "field::parsed_option")]
     #[schemars(with = "Option<String>", regex(pattern = "^[0-9a-fA-F]{64}$"))]
     pub node: Option<NodeId>,
-    /// The longest round trip; without it nearer is better, and that is all.
+    /// The maximum round-trip time to the target. If omitted, closer nodes are only preferred.
     #[serde(default, deserialize_with = "field::round_trip")]
     #[schemars(with = "Option<String>", regex(pattern = field::SPAN_PATTERN))]
     pub within: Option<Span>,
 }
 
-/// What each replica needs.
+/// The resources that each replica requires.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct ResourceNeed {
-    /// Processor time: cores (`2`, `0.5`) or thousandths of one (`500m`).
+    /// CPU, in cores (`2`, `0.5`) or millicores (`500m`).
     #[serde(deserialize_with = "field::parsed")]
     #[schemars(schema_with = "field::thousandths_schema")]
     pub cpu: Cpu,
-    /// Memory of one instance: bytes with a unit, such as `64Mi`.
+    /// Memory per instance, in bytes with a unit, such as `64Mi`.
     #[serde(deserialize_with = "field::parsed")]
     #[schemars(schema_with = "field::memory_schema")]
     pub memory: Memory,
-    /// Accelerators: devices (`1`, `0.5`) or thousandths of one (`500m`). Which kind, labels say.
+    /// Accelerators, in devices (`1`, `0.5`) or thousandths of a device (`500m`). Use labels to select the
+    /// type.
     #[serde(deserialize_with = "field::parsed")]
     #[schemars(schema_with = "field::thousandths_schema")]
     pub accelerator: Accelerator,
-    /// Power that it draws on average: watts (`2W`, `0.5W`) or thousandths of one (`500mW`).
+    /// Average power draw, in watts (`2W`, `0.5W`) or milliwatts (`500mW`).
     #[serde(deserialize_with = "field::parsed_option")]
     #[schemars(with = "Option<String>", regex(pattern = field::POWER_PATTERN))]
     pub power: Option<Power>,
@@ -272,7 +276,7 @@ impl Default for ResourceNeed {
 }
 
 impl ResourceNeed {
-    /// As the scheduler counts it.
+    /// Converts the requirements into the scheduler's units.
     pub fn need(&self) -> Resources {
         Resources {
             cpu_milli: self.cpu.0,
@@ -284,15 +288,16 @@ impl ResourceNeed {
     }
 }
 
-/// What a replica is stopped at.
+/// The limits on a replica's call time and concurrency.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct Limits {
-    /// The longest that one request or call may run.
+    /// The maximum run time of a request or call.
     #[serde(deserialize_with = "field::call_time")]
     #[schemars(schema_with = "field::span_schema")]
     pub call_time: Span,
-    /// Requests and calls at once in one replica; more wait for their turn, and are refused once 1,024 wait.
+    /// The maximum number of concurrent requests and calls per replica. Up to 1,024 more are queued, and any
+    /// beyond that are rejected.
     #[serde(deserialize_with = "field::concurrency")]
     #[schemars(range(min = 1, max = field::CONCURRENCY_MAX))]
     pub concurrency: u32,
@@ -304,40 +309,42 @@ impl Default for Limits {
     }
 }
 
-/// Where HTTP requests come in. Every node of the mesh answers for every route.
+/// An HTTP route to a service. Every node of the mesh accepts requests for every route.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Route {
-    /// The host name of the requests.
+    /// The host name to match.
     #[serde(default, deserialize_with = "field::parsed_option")]
     #[schemars(with = "Option<String>", length(max = field::HOST_BYTES_MAX))]
     pub host: Option<HostName>,
-    /// What the path of the requests begins with.
+    /// The path prefix to match.
     #[serde(default, deserialize_with = "field::parsed_option")]
     #[schemars(with = "Option<String>", regex(pattern = "^/"), length(max = field::PATH_BYTES_MAX))]
     pub path: Option<PathPrefix>,
-    /// Whether a request may be sent again to another replica when the first one dies.
+    /// Whether a request may be retried on another replica if the first one fails.
     #[serde(default)]
     pub idempotent: bool,
-    /// The time until the answer begins, retries included; then it may go on for `limits.callTime`.
-    #[serde(default = "ten_seconds", deserialize_with = "field::call_time")]
+    /// The maximum time until the response starts, including retries. The response may then continue for
+    /// `limits.callTime`.
+    #[serde(default = "default_deadline", deserialize_with = "field::call_time")]
     #[schemars(schema_with = "field::span_schema")]
     pub deadline: Span,
 }
 
-fn ten_seconds() -> Span {
+fn default_deadline() -> Span {
     Span(Duration::from_secs(10))
 }
 
-/// How a new generation that changes what runs takes the place of the one before.
+/// The rolling update settings, which apply when a change requires new instances.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct Update {
-    /// Replicas that may be without a settled instance at once; without it a quarter of all, rounded up.
+    /// The maximum number of replicas that may lack a settled instance at the same time. Defaults to a
+    /// quarter of the replicas, rounded up.
     #[serde(deserialize_with = "field::replicas_option")]
     #[schemars(range(min = 1, max = limit::REPLICAS_MAX))]
     pub max_unavailable: Option<u32>,
-    /// How long a new instance must run before the next one begins.
+    /// How long a new instance must run before the next one is started.
     #[serde(deserialize_with = "field::call_time")]
     #[schemars(schema_with = "field::span_schema")]
     pub settle: Span,
@@ -350,7 +357,7 @@ impl Default for Update {
 }
 
 impl ComponentSource {
-    /// The `.wasm` file or the image in a registry, as it is written.
+    /// Returns the path of the `.wasm` file or the image reference, as written in the manifest.
     pub fn file(&self) -> &PathBuf {
         match self {
             Self::File(file) => file,
@@ -358,7 +365,7 @@ impl ComponentSource {
         }
     }
 
-    /// The release that was signed elsewhere.
+    /// Returns the path of the pre-signed release, if one is specified.
     pub fn release(&self) -> Option<&PathBuf> {
         match self {
             Self::File(_) => None,
@@ -375,7 +382,7 @@ fn spread<'de, D: Deserializer<'de>>(d: D) -> Result<Vec<Spread>, D::Error> {
     bounded_list(d, policy::SPREADS_MAX, "labels to spread over")
 }
 
-/// One entry of `near`, of which it is known that it names one target.
+/// An item of `near` that specifies exactly one target.
 struct OneTarget(Near);
 
 impl<'de> Deserialize<'de> for OneTarget {
@@ -385,18 +392,18 @@ impl<'de> Deserialize<'de> for OneTarget {
         match given.into_iter().filter(|is_given| *is_given).count() {
             1 => Ok(Self(near)),
             n => Err(D::Error::custom(format!(
-                "one of `workload`, `labels` and `node` is needed, but {n} were given"
+                "exactly one of `workload`, `labels` and `node` is required, but {n} were given"
             ))),
         }
     }
 }
 
 fn near<'de, D: Deserializer<'de>>(d: D) -> Result<Vec<Near>, D::Error> {
-    let places: Vec<OneTarget> = bounded_list(d, policy::NEAR_MAX, "places")?;
-    Ok(places.into_iter().map(|place| place.0).collect())
+    let targets: Vec<OneTarget> = bounded_list(d, policy::NEAR_MAX, "targets")?;
+    Ok(targets.into_iter().map(|target| target.0).collect())
 }
 
-/// The components of an application, of which there is at least one.
+/// Deserializes the components of an application, which must have at least one.
 pub(super) fn components<'de, D>(d: D) -> Result<BTreeMap<WorkloadName, ServiceSpec>, D::Error>
 where
     D: Deserializer<'de>,
@@ -404,7 +411,7 @@ where
     let components = BTreeMap::<WorkloadName, ServiceSpec>::deserialize(d)?;
     match components.len() {
         1..=COMPONENTS_MAX => Ok(components),
-        n => Err(D::Error::custom(format!("{n} components; 1 to {COMPONENTS_MAX} may be"))),
+        n => Err(D::Error::custom(format!("must have 1 to {COMPONENTS_MAX} components, but has {n}"))),
     }
 }
 
@@ -418,11 +425,11 @@ fn route<'de, D: Deserializer<'de>>(d: D) -> Result<Option<Route>, D::Error> {
         Some(Route { host: None, path: None, .. }) => {
             Err(D::Error::custom("a route needs a `host`, a `path` or both"))
         }
-        Some(Route { path: Some(path), .. }) => match path.variable() {
+        Some(Route { path: Some(path), .. }) => match path.first_variable_segment() {
             None => Ok(route),
             Some((before, segment)) => Err(D::Error::custom(format!(
-                "the path of a route is plain, and {segment:?} in it would stand for itself alone; \
-                 write {before:?}, which holds all that is below it"
+                "a route's path is a literal prefix, so {segment:?} would match only itself; write \
+                 {before:?}, which matches all paths below it"
             ))),
         },
         _ => Ok(route),
@@ -431,9 +438,9 @@ fn route<'de, D: Deserializer<'de>>(d: D) -> Result<Option<Route>, D::Error> {
 
 impl<'de> Deserialize<'de> for ComponentSource {
     fn deserialize<D: Deserializer<'de>>(d: D) -> Result<Self, D::Error> {
-        struct Either;
+        struct ComponentVisitor;
 
-        impl<'de> Visitor<'de> for Either {
+        impl<'de> Visitor<'de> for ComponentVisitor {
             type Value = ComponentSource;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -442,7 +449,7 @@ impl<'de> Deserialize<'de> for ComponentSource {
 
             fn visit_str<E: Error>(self, text: &str) -> Result<ComponentSource, E> {
                 if text.is_empty() {
-                    return Err(E::custom("an empty path"));
+                    return Err(E::custom("the path is empty"));
                 }
                 Ok(ComponentSource::File(text.into()))
             }
@@ -453,7 +460,7 @@ impl<'de> Deserialize<'de> for ComponentSource {
             }
         }
 
-        d.deserialize_any(Either)
+        d.deserialize_any(ComponentVisitor)
     }
 }
 
@@ -463,13 +470,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_replica_draws_power_only_where_that_is_said() {
+    fn power_is_required_only_if_specified() {
         let need = |text: &str| parse_yaml::<ResourceNeed>(text).unwrap().need().power_milliwatt;
         assert_eq!((need("cpu: 1"), need("power: 2W"), need("power: 500mW")), (None, Some(2_000), Some(500)));
         assert_eq!(
             parse_yaml::<ResourceNeed>("power: 2").unwrap_err().to_string(),
-            "manifest:1:8: power: \"2\" is no amount of power: write watts (20W, 0.5W) or thousandths of \
-             one (500mW)"
+            "manifest:1:8: power: \"2\" is not a valid amount of power: write watts (20W, 0.5W) or \
+             milliwatts (500mW)"
         );
     }
 }

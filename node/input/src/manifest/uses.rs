@@ -1,4 +1,4 @@
-//! What a component may use of the world outside the mesh: the `uses` of a manifest.
+//! The `uses` section of a manifest, which grants a component access to external resources.
 
 use super::containers::{ContainerSource, blobstore};
 use super::field::{self, EnvValue, parsed_list, parsed_option};
@@ -21,80 +21,82 @@ use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
-/// Names and values of the configuration together: they travel in the workload's record.
+/// Maximum total size of configuration names and values, which are stored in the workload's record.
 const CONFIG_BYTES_MAX: usize = 8 * 1024;
-/// The name of a value.
+/// Maximum length of a configuration name.
 const CONFIG_NAME_BYTES_MAX: usize = 128;
-/// A host, all below one, or an address, each perhaps with a port; for the schema.
+/// JSON Schema pattern for a destination: a host, a wildcard domain or an IP address, with an optional port.
 const DESTINATION_PATTERN: &str = r"^(\*\.)?[^\s/@*]+$";
 pub(super) const NAME_PATTERN: &str = r"^[A-Za-z0-9_-][A-Za-z0-9._-]*$";
 
-/// What the component may use of the world outside the mesh. Everything else is absent or denied.
+/// The external resources that a component may use. Everything else is unavailable or denied.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct Uses {
-    /// What `wasi:config` answers. Every member of the mesh can read it.
+    /// The values that `wasi:config` returns. Every member of the mesh can read them.
     #[serde(deserialize_with = "config")]
     #[schemars(with = "BTreeMap<String, EnvValue>", extend("maxProperties" = CONFIG_MAX))]
     pub config: BTreeMap<String, String>,
-    /// Hosts that it may send HTTP requests to: `api.example.com`, `*.example.com` for all below a
-    /// name, or an address; with a port, else at 443 and 80.
+    /// The hosts that the component may send HTTP requests to: `api.example.com`, `*.example.com` for all
+    /// subdomains, or an IP address. Without a port, 443 and 80 are allowed.
     #[serde(deserialize_with = "http")]
     #[schemars(with = "Vec<String>", length(max = DESTINATIONS_MAX), inner(regex(pattern = DESTINATION_PATTERN)))]
     pub http: Vec<Destination>,
-    /// Hosts and ports that it may connect to over TCP, such as `db.example.com:5432`.
+    /// The hosts and ports that the component may connect to over TCP, such as `db.example.com:5432`.
     #[serde(deserialize_with = "tcp")]
     #[schemars(with = "Vec<String>", length(max = DESTINATIONS_MAX), inner(regex(pattern = r"^(\*\.)?[^\s/@*]+:[0-9]+$")))]
     pub tcp: Vec<Destination>,
-    /// Its key-value stores by name. The one called `default` is opened without a name.
+    /// The key-value stores, by name. The store called `default` is opened without a name.
     #[serde(deserialize_with = "keyvalue")]
     #[schemars(with = "BTreeMap<String, StoreSource>", extend("maxProperties" = STORES_MAX))]
     pub keyvalue: BTreeMap<String, StoreSource>,
-    /// Its containers of `wasi:blobstore` by name.
+    /// The `wasi:blobstore` containers, by name.
     #[serde(deserialize_with = "blobstore")]
     #[schemars(with = "BTreeMap<String, ContainerSource>", extend("maxProperties" = CONTAINERS_MAX))]
     pub blobstore: BTreeMap<String, ContainerSource>,
-    /// Its files, by the paths where it finds them: a size makes a scratch folder (`/tmp: 64Mi`), a path takes a folder
-    /// or a file along that it can read (`/assets: ./assets`, relative to the manifest).
+    /// The component's files, by guest path. A size creates a scratch directory (`/tmp: 64Mi`). A path
+    /// relative to the manifest deploys a read-only file or directory (`/assets: ./assets`).
     #[serde(deserialize_with = "files")]
     #[schemars(with = "BTreeMap<String, FileSource>", extend("maxProperties" = FILES_MAX))]
     pub files: BTreeMap<String, FileSource>,
-    /// Its secrets, which `wasi:config` answers by name. Only nodes that may run it have them.
+    /// The secrets that `wasi:config` returns by name. They are sent only to nodes that may run the
+    /// component.
     #[serde(deserialize_with = "secrets")]
     #[schemars(with = "Vec<SecretSource>", length(max = SECRETS_MAX))]
     pub secrets: BTreeMap<String, SecretUse>,
 }
 
-/// Where a key-value store is.
+/// The backend of a key-value store.
 #[derive(Debug, Clone, PartialEq, Eq, JsonSchema)]
 #[schemars(untagged)]
 pub enum StoreSource {
-    /// `memory`: in the memory of each node, shared by the replicas there and lost with the node.
+    /// `memory`: stored in each node's memory, shared by the replicas on that node, and lost when the node
+    /// stops.
     #[schemars(schema_with = "memory_schema")]
     Memory,
-    /// `mesh`: kept by nodes of the mesh, and shared by all replicas.
+    /// `mesh`: stored on the mesh's nodes and shared by all replicas.
     #[schemars(schema_with = "mesh_schema")]
     Mesh(MeshStore),
-    /// On a server.
+    /// An external server.
     Server(StoreServer),
 }
 
-/// The shortest time that a value stays.
+/// Minimum TTL of a value.
 const TTL_MIN: Duration = Duration::from_secs(1);
 
-/// What a store of the mesh may hold: `{ mesh: 256Mi, ttl: 1h }`.
+/// The settings of a `mesh` store, as in `{ mesh: 256Mi, ttl: 1h }`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct MeshStore {
-    /// Keys and values together; 64 MiB if nothing is said.
+    /// The limit on the total size of keys and values. Defaults to 64 MiB.
     pub size: Option<Memory>,
-    /// How long a value stays; for good if nothing is said.
+    /// The time after which a value expires. By default values never expire.
     pub ttl: Option<Span>,
 }
 
-/// All that a map about a store may say.
+/// All fields allowed in the map form of a [`StoreSource`].
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-struct StoreMap {
+struct StoreFields {
     #[serde(default, deserialize_with = "parsed_option")]
     mesh: Option<Memory>,
     #[serde(default, deserialize_with = "parsed_option")]
@@ -105,50 +107,51 @@ struct StoreMap {
     nats: Option<String>,
     #[serde(default, deserialize_with = "secret")]
     secret: Option<String>,
-    // Listed for error messages: see `sharing`.
+    // Listed so that they get a specific error message: see `sharing`.
     shared: Option<IgnoredAny>,
     across_zones: Option<IgnoredAny>,
 }
 
-impl StoreMap {
-    fn source(self) -> Result<StoreSource, String> {
+impl StoreFields {
+    fn into_source(self) -> Result<StoreSource, String> {
         let Self { mesh, ttl, redis, nats, secret, shared: None, across_zones: None } = self else {
             return Err(field::ONLY_FOR_SERVICES.to_owned());
         };
         match (mesh, &redis, &nats) {
             (Some(size), None, None) if size.0 > STORE_BYTES_MAX => {
-                Err(format!("a store of the mesh has at most {}", Memory(STORE_BYTES_MAX)))
+                Err(format!("the size of a `mesh` store must be at most {}", Memory(STORE_BYTES_MAX)))
             }
             (Some(_), None, None) if secret.is_some() => {
-                Err("a store of the mesh has no `secret`: leave it out".to_owned())
+                Err("a `mesh` store does not use `secret`: remove it".to_owned())
             }
             (Some(_), None, None) if ttl.is_some_and(|ttl| ttl.0 < TTL_MIN) => {
-                Err("a value stays for 1s at least: leave `ttl` out where it is to stay for good".to_owned())
+                Err("`ttl` must be at least 1s: remove `ttl` if values should never expire".to_owned())
             }
             (Some(_), None, None) => Ok(StoreSource::Mesh(MeshStore { size: mesh, ttl })),
             (None, Some(_), None) | (None, None, Some(_)) if ttl.is_some() => {
-                Err("`ttl` is for a store of the mesh, as in `{ mesh: 64Mi, ttl: 1h }`".to_owned())
+                Err("`ttl` is for `mesh` stores only, as in `{ mesh: 64Mi, ttl: 1h }`".to_owned())
             }
             (None, Some(_), None) | (None, None, Some(_)) => {
                 Ok(StoreSource::Server(StoreServer { redis, nats, secret }))
             }
-            _ => Err("a store is in one place: write either `mesh`, `redis` or `nats`".to_owned()),
+            _ => Err("a store must be in one place: write either `mesh`, `redis` or `nats`".to_owned()),
         }
     }
 }
 
-/// A server of Redis or Valkey, or a bucket of NATS.
+/// A Redis or Valkey server, or a NATS bucket.
 #[derive(Debug, Clone, PartialEq, Eq, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[schemars(extend("oneOf" = [{ "required": ["redis"] }, { "required": ["nats"] }]))]
 pub struct StoreServer {
-    /// Where it is: `redis://cache.example.com:6379`, `rediss://` for TLS, `/2` behind it for a database.
+    /// The server's URL, such as `redis://cache.example.com:6379`. Use `rediss://` for TLS, and append `/2`
+    /// to select a database.
     #[schemars(regex(pattern = r"^(redis|valkey)s?://[^\s@]+$"))]
     pub redis: Option<String>,
-    /// A bucket of JetStream: `nats://nats.example.com:4222/BUCKET`, `tls://` for TLS.
+    /// The URL of a JetStream bucket, such as `nats://nats.example.com:4222/BUCKET`. Use `tls://` for TLS.
     #[schemars(regex(pattern = r"^(nats|tls)://[^\s/@]+/[A-Za-z0-9_-]+$"))]
     pub nats: Option<String>,
-    /// The secret with its login: `orbweave secret set NAME`.
+    /// The name of the secret that holds the credentials, created with `orbweave secret set NAME`.
     #[schemars(regex(pattern = NAME_PATTERN))]
     pub secret: Option<String>,
 }
@@ -162,13 +165,13 @@ fn mesh_schema(_: &mut SchemaGenerator) -> Schema {
 }
 
 impl Uses {
-    /// Whether it asks for nothing.
+    /// Returns whether no resources are requested.
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }
 
-    /// Conditions on a node's labels, and that it provides what is asked for, has files and has its folders; an error if
-    /// they are too many.
+    /// Extends `conditions` with the node labels that these resources require: support for providers, files
+    /// and shared stores, and each named directory. Fails if there are too many conditions.
     pub fn requires(&self, conditions: &Selector) -> Result<Selector, LabelError> {
         let mut all = conditions.clone();
         if !self.is_empty() {
@@ -180,29 +183,30 @@ impl Uses {
         if self.as_agreed().is_some_and(|uses| !uses.shared().is_empty()) {
             all.and(HAS_SHARED_STORES)?;
         }
-        for folder in self.blobstore.values().filter_map(ContainerSource::folder) {
-            all.and(&format!("{HAS_FOLDER}{folder}"))?;
+        for dir_name in self.blobstore.values().filter_map(ContainerSource::folder) {
+            all.and(&format!("{HAS_FOLDER}{dir_name}"))?;
         }
         Ok(all)
     }
 
-    /// As the mesh agrees on it; none where nothing is asked for.
+    /// Converts the section into the form that is stored in the workload's record. Returns `None` if it is
+    /// empty.
     pub fn as_agreed(&self) -> Option<Agreed> {
-        let mut agreed = Agreed::default();
-        (agreed.config, agreed.secrets) = (self.config.clone(), self.secrets.clone());
-        (agreed.http, agreed.tcp) = (self.http.clone(), self.tcp.clone());
+        let mut uses = Agreed::default();
+        (uses.config, uses.secrets) = (self.config.clone(), self.secrets.clone());
+        (uses.http, uses.tcp) = (self.http.clone(), self.tcp.clone());
         let stores = self.keyvalue.iter();
-        agreed.stores = stores.map(|(name, source)| (name.clone(), source.as_agreed())).collect();
+        uses.stores = stores.map(|(name, source)| (name.clone(), source.as_agreed())).collect();
         let containers = self.blobstore.iter();
-        agreed.containers = containers.map(|(name, source)| (name.clone(), source.as_agreed())).collect();
+        uses.containers = containers.map(|(name, source)| (name.clone(), source.as_agreed())).collect();
         let files = self.files.iter();
-        agreed.files = files.map(|(path, source)| (path.clone(), source.as_agreed())).collect();
-        (!self.is_empty()).then_some(agreed)
+        uses.files = files.map(|(path, source)| (path.clone(), source.as_agreed())).collect();
+        (!self.is_empty()).then_some(uses)
     }
 }
 
 impl StoreSource {
-    /// As the mesh agrees on it.
+    /// Converts the store into the form that is stored in the workload's record.
     pub fn as_agreed(&self) -> StoreUse {
         let mut used = StoreUse::default();
         match self {
@@ -221,9 +225,9 @@ impl StoreSource {
 
 impl<'de> Deserialize<'de> for StoreSource {
     fn deserialize<D: Deserializer<'de>>(d: D) -> Result<Self, D::Error> {
-        struct Either;
+        struct StoreVisitor;
 
-        impl<'de> Visitor<'de> for Either {
+        impl<'de> Visitor<'de> for StoreVisitor {
             type Value = StoreSource;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -234,7 +238,7 @@ impl<'de> Deserialize<'de> for StoreSource {
                 match text {
                     "memory" => Ok(StoreSource::Memory),
                     "mesh" => Ok(StoreSource::Mesh(MeshStore::default())),
-                    // It may be an address with a password, which is not repeated.
+                    // Do not echo the text, which may be a URL with a password.
                     _ => Err(E::custom(
                         "write `mesh`, `memory`, or `{ redis: \"redis://cache.example.com:6379\" }`",
                     )),
@@ -242,28 +246,32 @@ impl<'de> Deserialize<'de> for StoreSource {
             }
 
             fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<StoreSource, A::Error> {
-                let map = StoreMap::deserialize(serde::de::value::MapAccessDeserializer::new(map))?;
-                map.source().map_err(A::Error::custom)
+                let map = StoreFields::deserialize(serde::de::value::MapAccessDeserializer::new(map))?;
+                map.into_source().map_err(A::Error::custom)
             }
         }
 
-        d.deserialize_any(Either)
+        d.deserialize_any(StoreVisitor)
     }
 }
 
-/// What the tasks of a job may use: a name that is used once has no store that lasts.
-pub(super) fn of_job<'de, D: Deserializer<'de>>(d: D) -> Result<Uses, D::Error> {
+/// Deserializes the `uses` of a job. Rejects `mesh` stores and containers, because a job's name is used only
+/// once and cannot own persistent data.
+pub(super) fn deserialize_for_job<'de, D: Deserializer<'de>>(d: D) -> Result<Uses, D::Error> {
     let uses = Uses::deserialize(d)?;
-    let is_of_mesh = |(_, source): &(&String, &ContainerSource)| matches!(source, ContainerSource::Mesh(_));
-    if let Some((name, _)) = uses.blobstore.iter().find(is_of_mesh) {
+    let is_mesh_container =
+        |(_, source): &(&String, &ContainerSource)| matches!(source, ContainerSource::Mesh(_));
+    if let Some((name, _)) = uses.blobstore.iter().find(is_mesh_container) {
         return Err(D::Error::custom(format!(
-            "jobs have no container of the mesh: name a folder or a bucket for {name}, or have a service keep it"
+            "jobs cannot have a `mesh` container: specify a directory or a bucket for {name}, or let a \
+             service own the container"
         )));
     }
     match uses.keyvalue.iter().find(|(_, source)| matches!(source, StoreSource::Mesh(_))) {
         None => Ok(uses),
         Some((name, _)) => Err(D::Error::custom(format!(
-            "jobs have no store of the mesh: write `{name}: memory`, name a server, or have a service keep it"
+            "jobs cannot have a `mesh` store: write `{name}: memory`, specify a server, or let a service \
+             own the store"
         ))),
     }
 }
@@ -274,12 +282,13 @@ fn config<'de, D: Deserializer<'de>>(d: D) -> Result<BTreeMap<String, String>, D
     if let Some(name) = values.keys().find(|name| !(1..=CONFIG_NAME_BYTES_MAX).contains(&name.len())) {
         let len = name.len();
         return Err(D::Error::custom(format!(
-            "a name has 1 to {CONFIG_NAME_BYTES_MAX} bytes, and this one {len}"
+            "a name must have 1 to {CONFIG_NAME_BYTES_MAX} bytes, but has {len}"
         )));
     }
     if values.len() > CONFIG_MAX || bytes > CONFIG_BYTES_MAX {
         return Err(D::Error::custom(format!(
-            "{} values with {bytes} bytes are more than the {CONFIG_MAX} values and {CONFIG_BYTES_MAX} bytes allowed",
+            "the configuration has {} values and {bytes} bytes, but the limits are {CONFIG_MAX} values and \
+             {CONFIG_BYTES_MAX} bytes",
             values.len()
         )));
     }
@@ -291,8 +300,8 @@ pub(super) fn http<'de, D: Deserializer<'de>>(d: D) -> Result<Vec<Destination>, 
     if destinations.len() > DESTINATIONS_MAX {
         let given = destinations.len();
         return Err(D::Error::custom(format!(
-            "{given} destinations are more than the {DESTINATIONS_MAX} allowed: write `*.example.com` for all below a \
-             name"
+            "too many destinations: {given}, but the limit is {DESTINATIONS_MAX}; write `*.example.com` to \
+             match all subdomains"
         )));
     }
     Ok(destinations)
@@ -302,7 +311,7 @@ fn tcp<'de, D: Deserializer<'de>>(d: D) -> Result<Vec<Destination>, D::Error> {
     let destinations = http(d)?;
     match destinations.iter().find(|destination| destination.port().is_none()) {
         None => Ok(destinations),
-        Some(lacks) => Err(D::Error::custom(format!("{lacks} has no port: write `{lacks}:5432`"))),
+        Some(portless) => Err(D::Error::custom(format!("{portless} has no port: write `{portless}:5432`"))),
     }
 }
 
@@ -310,11 +319,11 @@ fn keyvalue<'de, D: Deserializer<'de>>(d: D) -> Result<BTreeMap<String, StoreSou
     let stores = BTreeMap::<String, StoreSource>::deserialize(d)?;
     if stores.len() > STORES_MAX {
         let given = stores.len();
-        return Err(D::Error::custom(format!("{given} stores are more than the {STORES_MAX} allowed")));
+        return Err(D::Error::custom(format!("too many stores: {given}, but the limit is {STORES_MAX}")));
     }
     match stores.keys().find(|name| !is_plain_name(name)) {
         None => Ok(stores),
-        Some(name) => Err(D::Error::custom(no_name(name, "store"))),
+        Some(name) => Err(D::Error::custom(invalid_name_message(name, "store"))),
     }
 }
 
@@ -326,7 +335,7 @@ fn nats<'de, D: Deserializer<'de>>(d: D) -> Result<Option<String>, D::Error> {
     address::<NatsAddress, D>(d)
 }
 
-/// The text of an address, which is one.
+/// Deserializes an optional address string, and checks that it parses as `T`.
 pub(super) fn address<'de, T, D>(d: D) -> Result<Option<String>, D::Error>
 where
     T: FromStr<Err: fmt::Display>,
@@ -334,7 +343,7 @@ where
 {
     let text = Option::<String>::deserialize(d)?;
     match text.as_ref().map(|text| text.parse::<T>()) {
-        Some(Err(why)) => Err(D::Error::custom(format!("this is {why}"))),
+        Some(Err(error)) => Err(D::Error::custom(format!("this is {error}"))),
         _ => Ok(text),
     }
 }
@@ -346,9 +355,9 @@ pub(super) fn secret<'de, D: Deserializer<'de>>(d: D) -> Result<Option<String>, 
     }
 }
 
-pub(super) fn no_name(text: &str, what: &str) -> String {
+pub(super) fn invalid_name_message(text: &str, kind: &str) -> String {
     let shown: String = text.chars().take(80).collect();
-    format!("{shown:?} is no name of a {what}: 1 to 63 letters, digits, '-', '_' and '.'")
+    format!("{shown:?} is not a valid {kind} name: use 1 to 63 letters, digits, '-', '_' and '.'")
 }
 
 #[cfg(test)]
@@ -365,14 +374,14 @@ keyvalue: { default: memory, sessions: { redis: \"redis://cache.internal:6379\",
 ";
 
     #[test]
-    fn what_is_asked_for_is_agreed_as_it_is_written() {
-        let agreed = parse_yaml::<Uses>(ALL).unwrap().as_agreed().unwrap();
-        assert_eq!(agreed.config["retries"], "3");
-        assert_eq!(agreed.http[1].to_string(), "*.internal:8443");
-        assert_eq!(agreed.tcp[0].port(), Some(5432));
-        assert_eq!(agreed.stores["default"], StoreUse::default());
-        assert_eq!(agreed.stores["sessions"].url.as_deref(), Some("redis://cache.internal:6379"));
-        assert_eq!(agreed.stores["sessions"].secret.as_deref(), Some("cache-login"));
+    fn uses_are_copied_to_the_workload_record() {
+        let uses = parse_yaml::<Uses>(ALL).unwrap().as_agreed().unwrap();
+        assert_eq!(uses.config["retries"], "3");
+        assert_eq!(uses.http[1].to_string(), "*.internal:8443");
+        assert_eq!(uses.tcp[0].port(), Some(5432));
+        assert_eq!(uses.stores["default"], StoreUse::default());
+        assert_eq!(uses.stores["sessions"].url.as_deref(), Some("redis://cache.internal:6379"));
+        assert_eq!(uses.stores["sessions"].secret.as_deref(), Some("cache-login"));
         assert_eq!(parse_yaml::<Uses>("{}").unwrap().as_agreed(), None);
         let stores = parse_yaml::<Uses>("keyvalue: { a: mesh, b: { mesh: 8Mi, ttl: 1h } }").unwrap();
         let stores = stores.as_agreed().unwrap().stores;
@@ -381,7 +390,7 @@ keyvalue: { default: memory, sessions: { redis: \"redis://cache.internal:6379\",
     }
 
     #[test]
-    fn who_uses_something_runs_only_on_nodes_that_provide_it() {
+    fn workload_with_uses_requires_nodes_with_providers() {
         let requires = |text: &str, conditions: &str| {
             let all = parse_yaml::<Uses>(text).unwrap().requires(&conditions.parse().unwrap());
             all.map(|all| all.to_string()).map_err(|e| e.to_string())
@@ -397,22 +406,22 @@ keyvalue: { default: memory, sessions: { redis: \"redis://cache.internal:6379\",
     }
 
     #[test]
-    fn an_error_names_the_place_and_what_to_write_and_never_a_password() {
-        for (text, place, what) in [
+    fn errors_give_the_field_and_fix_but_never_a_password() {
+        for (text, place, expected) in [
             ("http: [\"https://api.example.com/v1\"]", "1:8: http[0]", "write api.example.com"),
             ("http: [a, \"*\"]", "1:11: http[1]", "write `*.example.com`"),
             ("tcp: [db.internal]", "tcp", "write `db.internal:5432`"),
             ("secrets: [token=battery]", "secrets", "`orbweave secret set NAME`"),
-            ("secrets: [a, { name: a, hosts: [b] }]", "secrets", "named twice"),
-            ("secrets: [{ name: a, hosts: [] }]", "secrets", "`hosts` names none"),
+            ("secrets: [a, { name: a, hosts: [b] }]", "secrets", "listed twice"),
+            ("secrets: [{ name: a, hosts: [] }]", "secrets", "`hosts` is empty"),
             ("secrets: [{ name: a, value: battery }]", "secrets[0]", "unknown field `value`"),
             ("sockets: [a]", "1:1", "unknown field `sockets`"),
             ("keyvalue: { default: disk }", "keyvalue.default", "write `mesh`"),
-            ("keyvalue: { a/b: memory }", "keyvalue", "no name of a store"),
+            ("keyvalue: { a/b: memory }", "keyvalue", "not a valid store name"),
             ("keyvalue: { s: { nats: \"nats://host\" } }", "keyvalue.s.nats", "write nats://"),
             ("keyvalue: { s: { nats: \"nats://me:battery@host/b\" } }", "keyvalue.s.nats", "`secret` names"),
             ("keyvalue: { s: { mesh: 2Gi } }", "keyvalue.s", "at most 1Gi"),
-            ("keyvalue: { s: { mesh: 8Mi, ttl: 0s } }", "keyvalue.s", "leave `ttl` out"),
+            ("keyvalue: { s: { mesh: 8Mi, ttl: 0s } }", "keyvalue.s", "remove `ttl`"),
             ("keyvalue: { s: { redis: \"redis://c\", ttl: 1h } }", "keyvalue.s", "`ttl` is for"),
             ("keyvalue: { s: { secret: a } }", "keyvalue.s", "either `mesh`, `redis` or `nats`"),
             (
@@ -424,11 +433,11 @@ keyvalue: { default: memory, sessions: { redis: \"redis://cache.internal:6379\",
             (
                 "keyvalue: { s: { redis: \"redis://c\", secret: \"battery/staple\" } }",
                 "keyvalue.s.secret",
-                "no name",
+                "not a valid secret name",
             ),
         ] {
             let error = parse_yaml::<Uses>(text).unwrap_err().to_string();
-            assert!(error.contains(place) && error.contains(what), "{text}: {error}");
+            assert!(error.contains(place) && error.contains(expected), "{text}: {error}");
             assert!(!error.contains("battery"), "{error}");
         }
     }

@@ -1,4 +1,4 @@
-//! From what a manifest says to what the mesh agrees on.
+//! Converts a manifest into the workload specification that the mesh replicates.
 
 use super::replicas::Replicas;
 use super::types::{Link, Manifest, Near, Placement, Preference, Route as ManifestRoute, Spread, Update};
@@ -7,8 +7,8 @@ use orbweave_model::{Namespace, NodeId};
 use orbweave_scheduler::policy::{self, Policy, Target};
 
 impl Manifest {
-    /// The workload's specification, with the release that names the component and the
-    /// node where the component was handed in.
+    /// Builds the workload's specification. `release` identifies the component, and `origin` is the node to
+    /// which it was uploaded.
     pub fn workload(&self, generation: u64, release: Vec<u8>, origin: NodeId) -> WorkloadSpec {
         let spec = &self.spec;
         WorkloadSpec {
@@ -16,33 +16,33 @@ impl Manifest {
             deleted: false,
             release,
             replicas: spec.replicas.slots(),
-            // Where they are too many, it was refused before: see `fit::check`.
+            // `fit::check` has already rejected manifests with too many conditions.
             requires: spec
                 .uses
                 .requires(&spec.placement.requires)
                 .unwrap_or_else(|_| spec.placement.requires.clone()),
             need: spec.resources.need(),
             env: spec.env.iter().map(|(name, value)| (name.clone(), value.0.clone())).collect(),
-            route: spec.route.as_ref().map(ManifestRoute::as_agreed),
+            route: spec.route.as_ref().map(ManifestRoute::to_spec),
             call_time_ms: spec.limits.call_time.millis(),
             concurrency: spec.limits.concurrency,
             origin: Some(origin),
-            reconcile: spec.partition.reconcile(),
+            reconcile: spec.partition.conflict_policy(),
             policy: spec.placement.policy(spec.replicas),
-            rollout: Some(spec.update.as_agreed(spec.replicas)),
+            rollout: Some(spec.update.to_rollout(spec.replicas)),
             health: spec.health.as_ref().map(|path| path.0.clone()),
             namespace: (self.metadata.namespace != Namespace::default())
                 .then(|| self.metadata.namespace.clone()),
-            // Said when it is handed in: see `WorkloadSpec::grow_from`.
+            // Set on submission: see `WorkloadSpec::grow_from`.
             growth: None,
-            links: (!spec.links.is_empty()).then(|| spec.links.iter().map(Link::as_agreed).collect()),
+            links: (!spec.links.is_empty()).then(|| spec.links.iter().map(Link::to_spec).collect()),
             part_of: None,
-            partition: spec.partition.as_agreed(),
-            exclusive: spec.partition.exclusive(),
+            partition: spec.partition.to_contract(),
+            exclusive: spec.partition.exclusive_settings(),
         }
     }
 
-    /// What the workload's record says beside its specification.
+    /// Returns the options that the workload's record holds in addition to its specification.
     pub fn options(&self) -> WorkloadOptions {
         let mut options = WorkloadOptions::default();
         options.topics = self.spec.messages.as_agreed();
@@ -52,13 +52,13 @@ impl Manifest {
 }
 
 impl Link {
-    fn as_agreed(&self) -> workload::Link {
+    fn to_spec(&self) -> workload::Link {
         workload::Link { import: self.import.0.clone(), workload: self.workload.clone() }
     }
 }
 
 impl Placement {
-    /// Wishes and rules beyond the conditions; none where none were made.
+    /// Returns the placement rules other than `requires`, or `None` if there are none.
     fn policy(&self, replicas: Replicas) -> Option<Policy> {
         let base = match replicas {
             Replicas::EachNode => Policy::on_each_node(),
@@ -66,30 +66,31 @@ impl Placement {
         };
         let policy = Policy {
             each_node: base.each_node,
-            prefers: self.prefers.iter().map(Preference::as_agreed).collect(),
-            spread: base.spread.into_iter().chain(self.spread.iter().map(Spread::as_agreed)).collect(),
+            prefers: self.prefers.iter().map(Preference::to_spec).collect(),
+            spread: base.spread.into_iter().chain(self.spread.iter().map(Spread::to_spec)).collect(),
             apart_from: self.apart_from.clone(),
-            near: self.near.iter().filter_map(Near::as_agreed).collect(),
+            near: self.near.iter().filter_map(Near::to_spec).collect(),
         };
         (!policy.is_empty()).then_some(policy)
     }
 }
 
 impl Preference {
-    fn as_agreed(&self) -> policy::Preference {
+    fn to_spec(&self) -> policy::Preference {
         policy::Preference { wants: self.wants.clone(), weight: self.weight }
     }
 }
 
 impl Spread {
-    fn as_agreed(&self) -> policy::Spread {
+    fn to_spec(&self) -> policy::Spread {
         policy::Spread { over: self.over.0.clone(), at_most: self.at_most, max_skew: self.max_skew }
     }
 }
 
 impl Near {
-    /// None without a target: then the manifest was not accepted.
-    fn as_agreed(&self) -> Option<policy::Near> {
+    /// Converts the rule for the workload specification. Returns `None` if it has no target, which parsing
+    /// already rejects.
+    fn to_spec(&self) -> Option<policy::Near> {
         let to = match self {
             Near { workload: Some(name), .. } => Target::Workload(name.clone()),
             Near { labels: Some(labels), .. } => Target::Labels(labels.clone()),
@@ -101,8 +102,9 @@ impl Near {
 }
 
 impl Update {
-    /// Of so many replicas. What ran before, a manifest does not know.
-    fn as_agreed(&self, replicas: Replicas) -> Rollout {
+    /// Builds the rollout settings for `replicas`. The previous revision is left unset, because a manifest
+    /// does not contain it.
+    fn to_rollout(&self, replicas: Replicas) -> Rollout {
         let quarter = match replicas {
             Replicas::Count(count) => count.div_ceil(4),
             Replicas::EachNode => 1,
@@ -119,7 +121,7 @@ impl Update {
 }
 
 impl ManifestRoute {
-    fn as_agreed(&self) -> Route {
+    fn to_spec(&self) -> Route {
         Route {
             host: self.host.as_ref().map(|host| host.0.clone()),
             path: self.path.as_ref().map(|path| path.without_wildcard().to_owned()),

@@ -1,20 +1,20 @@
-//! Names of objects as paths of files, and back.
+//! Converts between object names and file paths.
 //!
-//! `/` separates folders, and most names stay as they are. `%`, control characters and a point at the beginning of a
-//! part are written as `%` and two hexadecimal digits; an empty part is `%` alone. So each name has a path of its own
-//! below the folder. Files whose names begin with a point are no objects.
+//! `/` separates directories, and most names are unchanged. `%`, control characters and a dot at the start of
+//! a segment are percent-encoded, and an empty segment becomes a single `%`. Each name therefore maps to a
+//! distinct path inside the directory. Files whose names start with a dot are not objects.
 
 use std::fmt::Write;
 
-/// The longest name of a file on Linux.
-const PART_BYTES_MAX: usize = 255;
+/// Maximum length of a file name on Linux.
+const SEGMENT_BYTES_MAX: usize = 255;
 
-/// The path of an object, relative to the folder.
-pub(super) fn path_of(name: &str) -> Result<String, String> {
+/// Returns the path of the object `name`, relative to the container's directory.
+pub(super) fn name_to_path(name: &str) -> Result<String, String> {
     let mut path = String::with_capacity(name.len());
-    for part in name.split('/') {
-        let begins_at = path.len();
-        for (at, character) in part.char_indices() {
+    for segment in name.split('/') {
+        let segment_start = path.len();
+        for (at, character) in segment.char_indices() {
             let is_plain = character != '%' && !character.is_ascii_control() && (at > 0 || character != '.');
             if is_plain {
                 path.push(character);
@@ -22,11 +22,13 @@ pub(super) fn path_of(name: &str) -> Result<String, String> {
                 let _ = write!(path, "%{:02X}", u32::from(character));
             }
         }
-        if part.is_empty() {
+        if segment.is_empty() {
             path.push('%');
         }
-        if path.len() - begins_at > PART_BYTES_MAX {
-            return Err(format!("a part of a name between `/` has more than {PART_BYTES_MAX} bytes"));
+        if path.len() - segment_start > SEGMENT_BYTES_MAX {
+            return Err(format!(
+                "a segment of the object name between `/` is longer than {SEGMENT_BYTES_MAX} bytes"
+            ));
         }
         path.push('/');
     }
@@ -34,27 +36,27 @@ pub(super) fn path_of(name: &str) -> Result<String, String> {
     Ok(path)
 }
 
-/// The object that a file is; none if no object has this path.
-pub(super) fn name_of(path: &str) -> Option<String> {
+/// Returns the name of the object stored at `path`, or `None` if no name maps to that path.
+pub(super) fn path_to_name(path: &str) -> Option<String> {
     let mut name = Vec::with_capacity(path.len());
-    for (at, part) in path.split('/').enumerate() {
+    for (at, segment) in path.split('/').enumerate() {
         if at > 0 {
             name.push(b'/');
         }
-        let mut rest = part.as_bytes();
+        let mut rest = segment.as_bytes();
         while let Some((&byte, after)) = rest.split_first() {
             rest = after;
             if byte != b'%' {
                 name.push(byte);
-            } else if part != "%" {
+            } else if segment != "%" {
                 let digits = std::str::from_utf8(rest.get(..2)?).ok()?;
                 name.push(u8::from_str_radix(digits, 16).ok()?);
                 rest = &rest[2..];
             }
         }
     }
-    // Another program may have encoded the name in another way: then the file is no object.
-    String::from_utf8(name).ok().filter(|name| path_of(name).as_deref() == Ok(path))
+    // A file whose name is encoded differently, perhaps by another program, is not an object.
+    String::from_utf8(name).ok().filter(|name| name_to_path(name).as_deref() == Ok(path))
 }
 
 #[cfg(test)]
@@ -62,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_name_has_one_path_and_none_leaves_the_folder() {
+    fn each_name_maps_to_one_path_inside_the_directory() {
         for (name, path) in [
             ("2026/holiday 1.jpg", "2026/holiday 1.jpg"),
             ("München/ß", "München/ß"),
@@ -77,12 +79,12 @@ mod tests {
             (".hidden", "%2Ehidden"),
             ("a.b", "a.b"),
         ] {
-            assert_eq!(path_of(name).as_deref(), Ok(path));
-            assert_eq!(name_of(path).as_deref(), Some(name));
+            assert_eq!(name_to_path(name).as_deref(), Ok(path));
+            assert_eq!(path_to_name(path).as_deref(), Some(name));
         }
-        assert!(path_of(&"x".repeat(256)).is_err() && path_of(&"x".repeat(255)).is_ok());
-        for no_object in [".hidden", "a%", "a%2", "%41", "%2e", "a/%zz", "a%FF", "%%", "%+1"] {
-            assert_eq!(name_of(no_object), None, "{no_object}");
+        assert!(name_to_path(&"x".repeat(256)).is_err() && name_to_path(&"x".repeat(255)).is_ok());
+        for invalid_path in [".hidden", "a%", "a%2", "%41", "%2e", "a/%zz", "a%FF", "%%", "%+1"] {
+            assert_eq!(path_to_name(invalid_path), None, "{invalid_path}");
         }
     }
 }

@@ -1,10 +1,10 @@
-//! The bytes of an object in parts of one length, from chunks of any.
+//! Splits a stream of arbitrarily sized chunks into fixed-size parts.
 
 use bytes::{Bytes, BytesMut};
 use futures::StreamExt;
 use orbweave_wasm::Chunks;
 
-/// The bytes of an object in parts of one length.
+/// A reader that returns an object's bytes in fixed-size parts.
 pub struct PartSplitter {
     chunks: Chunks,
     part_bytes: usize,
@@ -12,17 +12,17 @@ pub struct PartSplitter {
 }
 
 impl PartSplitter {
-    /// From chunks of any length.
+    /// Creates a reader that regroups `chunks` into parts of `part_bytes` bytes.
     pub fn new(chunks: Chunks, part_bytes: usize) -> Self {
         Self { chunks, part_bytes, rest: Bytes::new() }
     }
 
-    /// The next part. The last is shorter than the others, and may be empty.
+    /// Returns the next part. The last part is shorter than the others, and may be empty.
     pub async fn next(&mut self) -> Result<Bytes, String> {
         let mut part = BytesMut::new();
         loop {
-            let room = self.part_bytes - part.len();
-            part.extend_from_slice(&self.rest.split_to(room.min(self.rest.len())));
+            let missing_bytes = self.part_bytes - part.len();
+            part.extend_from_slice(&self.rest.split_to(missing_bytes.min(self.rest.len())));
             if part.len() == self.part_bytes {
                 return Ok(part.freeze());
             }

@@ -1,11 +1,12 @@
-//! S3 buckets. Requests go through the workloads' HTTP client, with its address checks and connection limits.
+//! Object containers in S3 buckets. Requests use the workload's HTTP client, so its address checks and
+//! connection limits apply.
 
 mod credentials;
 mod list;
 mod transport;
 
 use super::parts::PartSplitter;
-use crate::connect::Exit;
+use crate::connect::Egress;
 use crate::health::{Access, Health};
 use crate::http::Client;
 use crate::limit;
@@ -31,12 +32,13 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 use transport::Transport;
 
-/// The region where neither the manifest nor the host names one. Most servers accept it.
-const REGION: &str = "us-east-1";
-/// A missing object and a missing bucket look the same, so the bucket is checked, at most so often.
-const BUCKET_CHECK_EVERY: Duration = Duration::from_secs(60);
+/// The region used if neither the manifest nor the host name specifies one. Most servers accept it.
+const DEFAULT_REGION: &str = "us-east-1";
+/// Minimum interval between checks that the bucket exists. They are needed because a missing object and a
+/// missing bucket produce the same error.
+const BUCKET_CHECK_INTERVAL: Duration = Duration::from_secs(60);
 
-/// A bucket, or the keys below a prefix in one.
+/// A client for an S3 bucket, or for the keys under a prefix in a bucket.
 #[derive(Clone)]
 pub(crate) struct Bucket(Arc<Shared>);
 
@@ -46,25 +48,28 @@ struct Shared {
     region: String,
     credentials: Option<Arc<Credentials>>,
     transport: Transport,
-    exit: Arc<Exit>,
-    parts: Arc<Semaphore>,
+    egress: Arc<Egress>,
+    part_permits: Arc<Semaphore>,
     health: Arc<Health>,
     /// When the bucket was last seen to exist.
-    seen: Mutex<Option<Instant>>,
+    last_seen: Mutex<Option<Instant>>,
 }
 
 impl Bucket {
-    /// Call it within a tokio runtime. None if this node cannot read the address.
+    /// Creates a client, or returns `None` if this node cannot parse the address. Must be called within a
+    /// tokio runtime.
     pub(super) fn new(
         (name, used): (&str, &ContainerUse),
-        (exit, tls): (&Arc<Exit>, &Arc<Tls>),
+        (egress, tls): (&Arc<Egress>, &Arc<Tls>),
         secrets: &Path,
         parts: &Arc<Semaphore>,
     ) -> Option<Self> {
         let url = used.s3.as_ref()?;
         let address: S3Address = url.parse().ok()?;
-        let transport = Transport(Client::new(address.server.destination().into_iter().collect(), exit, tls));
-        let region = used.region.as_deref().or(address.region.as_deref()).unwrap_or(REGION).to_owned();
+        let transport =
+            Transport(Client::new(address.server.destination().into_iter().collect(), egress, tls));
+        let region =
+            used.region.as_deref().or(address.region.as_deref()).unwrap_or(DEFAULT_REGION).to_owned();
         let backoff = BackoffConfig {
             init_backoff: Duration::from_millis(100),
             max_backoff: Duration::from_secs(2),
@@ -75,7 +80,7 @@ impl Bucket {
             max_retries: limit::BUCKET_RETRIES_MAX,
             retry_timeout: limit::BUCKET_ANSWER,
         };
-        // In virtual-hosted style the client takes the endpoint as it is, and needs no name.
+        // In virtual-hosted style the client uses the endpoint unchanged, so the bucket name is a dummy.
         let builder = AmazonS3Builder::new()
             .with_endpoint(&address.bucket_url)
             .with_virtual_hosted_style_request(true)
@@ -87,7 +92,7 @@ impl Bucket {
             .with_http_connector(transport.clone());
         let credentials = used.secret.as_ref().map(|secret| {
             let secret = (secrets.to_owned(), secret.clone());
-            Arc::new(Credentials { secret, server: address.server.clone(), exit: Arc::clone(exit) })
+            Arc::new(Credentials { secret, server: address.server.clone(), egress: Arc::clone(egress) })
         });
         let builder = match credentials.clone() {
             Some(credentials) => builder.with_credentials(credentials),
@@ -99,111 +104,120 @@ impl Bucket {
             region,
             credentials,
             transport,
-            exit: Arc::clone(exit),
-            parts: Arc::clone(parts),
-            health: Health::of(&exit.providers, format!("blobstore.{name}"), url),
-            seen: Mutex::default(),
+            egress: Arc::clone(egress),
+            part_permits: Arc::clone(parts),
+            health: Health::get_or_create(&egress.providers, format!("blobstore.{name}"), url),
+            last_seen: Mutex::default(),
         })))
     }
 
-    /// Fails unless the bucket exists and its login may list it.
+    /// Checks that the bucket exists and that the credentials may list it.
     pub async fn check(&self) -> Result<(), String> {
-        self.page(None, 1).await.map(drop).map_err(|error| error.to_string())
+        self.list_page(None, 1).await.map(drop).map_err(|error| error.to_string())
     }
 
-    /// Fails if the server is down or has no such bucket. Some servers give objects, but no lists.
+    /// Checks that the server is up and has the bucket. A denied listing is not an error, because some
+    /// servers allow reading objects but not listing them.
     pub async fn probe(&self) -> Result<(), String> {
-        match self.page(None, 1).await {
-            Ok(_) | Err(ListError::Denied) => self.0.health.responded(None),
+        match self.list_page(None, 1).await {
+            Ok(_) | Err(ListError::Denied) => self.0.health.record_response(None),
             Err(ListError::Other(_)) => {}
-            Err(error) => return Err(self.failed(error.to_string(), None)),
+            Err(error) => return Err(self.record_failure(error.to_string(), None)),
         }
-        *self.0.seen.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
+        *self.0.last_seen.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
         Ok(())
     }
 
-    /// The result for the guest, where "not found" is None unless the bucket is missing.
-    async fn found<T>(&self, result: Result<T, Error>) -> Result<Option<T>, String> {
-        let Err(Error::NotFound { .. }) = result else { return self.noted(Access::Read, result).map(Some) };
-        self.0.health.responded(Some(Access::Read));
-        let seen = *self.0.seen.lock().unwrap_or_else(PoisonError::into_inner);
-        if seen.is_none_or(|at| at.elapsed() >= BUCKET_CHECK_EVERY) {
+    /// Converts the result of a read for the guest. "Not found" becomes `None`, unless the bucket itself is
+    /// missing.
+    async fn handle_read_result<T>(&self, result: Result<T, Error>) -> Result<Option<T>, String> {
+        let Err(Error::NotFound { .. }) = result else {
+            return self.record_result(Access::Read, result).map(Some);
+        };
+        self.0.health.record_response(Some(Access::Read));
+        let seen = *self.0.last_seen.lock().unwrap_or_else(PoisonError::into_inner);
+        if seen.is_none_or(|at| at.elapsed() >= BUCKET_CHECK_INTERVAL) {
             self.probe().await?;
         }
         Ok(None)
     }
 
-    /// The result of a write, for which "not found" concerns the bucket.
-    async fn written<T>(&self, result: Result<T, Error>) -> Result<T, String> {
+    /// Converts the result of a write for the guest. "Not found" triggers a check that the bucket exists.
+    async fn handle_write_result<T>(&self, result: Result<T, Error>) -> Result<T, String> {
         if let Err(Error::NotFound { .. }) = result {
             self.probe().await?;
         }
-        self.noted(Access::Write, result)
+        self.record_result(Access::Write, result)
     }
 
-    /// Notes the server's health, and words an error. Servers repeat the login's key when they refuse it, so
-    /// those messages are replaced.
-    fn noted<T>(&self, access: Access, result: Result<T, Error>) -> Result<T, String> {
-        result.inspect(|_| self.0.health.responded(Some(access))).map_err(|error| match error {
-            Error::NotFound { .. } => "the object or its upload was deleted meanwhile".to_owned(),
+    /// Records a result in the server's health, and converts any error into a message. Authentication errors
+    /// get a fixed message, because servers echo the access key in them.
+    fn record_result<T>(&self, access: Access, result: Result<T, Error>) -> Result<T, String> {
+        result.inspect(|_| self.0.health.record_response(Some(access))).map_err(|error| match error {
+            Error::NotFound { .. } => "the object or its upload was deleted during the operation".to_owned(),
             Error::Precondition { .. } => "the object was changed while it was read".to_owned(),
-            Error::PermissionDenied { .. } | Error::Unauthenticated { .. } => {
-                self.failed("the server refused it: see its login in `secret`".to_owned(), Some(access))
-            }
-            error => match innermost(&error) {
-                // The response to a bad session token repeats the token.
+            Error::PermissionDenied { .. } | Error::Unauthenticated { .. } => self.record_failure(
+                "the server refused the request: check the credentials in `secret`".to_owned(),
+                Some(access),
+            ),
+            error => match root_cause(&error) {
+                // The response to an invalid session token echoes the token.
                 text if ["Token</Code>", "<Code>Token", "<Token"].iter().any(|part| text.contains(part)) => {
-                    self.failed("the server refused the session token: renew it in `secret`".to_owned(), None)
+                    self.record_failure(
+                        "the server refused the session token: renew it in `secret`".to_owned(),
+                        None,
+                    )
                 }
-                text => self.failed(text, None),
+                text => self.record_failure(text, None),
             },
         })
     }
 
-    fn failed(&self, reason: String, refused: Option<Access>) -> String {
-        self.0.health.failed(&reason, refused);
+    fn record_failure(&self, reason: String, refused: Option<Access>) -> String {
+        self.0.health.record_failure(&reason, refused);
         reason
     }
 
-    fn key(&self, name: &str) -> Result<Key, String> {
-        let whole = format!("{}{name}", self.0.address.prefix);
-        let key = Key::parse(&whole).ok().filter(|key| !name.is_empty() && key.as_ref() == whole);
+    fn object_key(&self, name: &str) -> Result<Key, String> {
+        let full_name = format!("{}{name}", self.0.address.prefix);
+        let key = Key::parse(&full_name).ok().filter(|key| !name.is_empty() && key.as_ref() == full_name);
         key.ok_or_else(|| {
             format!(
-                "{name:?} is no name for a bucket: it has an empty part between `/`, `..` or a control character"
+                "{name:?} is not a valid object name in a bucket: it contains an empty segment between `/`, \
+                 `..` or a control character"
             )
         })
     }
 
     async fn head(&self, name: &str) -> Result<Option<ObjectMeta>, String> {
-        self.found(self.0.store.head(&self.key(name)?).await).await
+        self.handle_read_result(self.0.store.head(&self.object_key(name)?).await).await
     }
 
     async fn write(self, key: Key, chunks: Chunks) -> Result<(), String> {
-        let Shared { store, exit, parts, .. } = &*self.0;
-        let room = exit.share.part().await.zip(Arc::clone(parts).acquire_owned().await.ok());
-        let _room: (OwnedSemaphorePermit, OwnedSemaphorePermit) = room.ok_or("the node is stopping")?;
+        let Shared { store, egress, part_permits: parts, .. } = &*self.0;
+        let permits = egress.share.acquire_part().await.zip(Arc::clone(parts).acquire_owned().await.ok());
+        let _permits: (OwnedSemaphorePermit, OwnedSemaphorePermit) = permits.ok_or("the node is stopping")?;
         let mut parts = PartSplitter::new(chunks, limit::PART_BYTES);
         let mut part = parts.next().await?;
         if part.len() < limit::PART_BYTES {
-            return self.written(store.put(&key, part.into()).await).await.map(drop);
+            return self.handle_write_result(store.put(&key, part.into()).await).await.map(drop);
         }
-        let mut guard = Upload(None);
-        let upload = guard.0.insert(self.written(store.put_multipart(&key).await).await?);
+        let mut guard = UploadGuard(None);
+        let upload = guard.0.insert(self.handle_write_result(store.put_multipart(&key).await).await?);
         while !part.is_empty() {
             let is_last = part.len() < limit::PART_BYTES;
-            self.noted(Access::Write, upload.put_part(part.into()).await)?;
+            self.record_result(Access::Write, upload.put_part(part.into()).await)?;
             if is_last {
                 break;
             }
             part = parts.next().await?;
         }
-        self.noted(Access::Write, upload.complete().await)?;
+        self.record_result(Access::Write, upload.complete().await)?;
         guard.0 = None;
         Ok(())
     }
 
-    /// The bytes of a range, by one request after another for parts of it.
+    /// Streams a byte range of an object, using consecutive range requests.
     fn read(self, meta: ObjectMeta, range: Range<u64>) -> Chunks {
         stream::try_unfold(range.start, move |at| {
             let (bucket, key, etag) = (self.clone(), meta.location.clone(), meta.e_tag.clone());
@@ -214,9 +228,10 @@ impl Bucket {
                 }
                 let range = Some(GetRange::Bounded(at..end));
                 let options = GetOptions { range, if_match: etag, ..GetOptions::default() };
-                let result = bucket.noted(Access::Read, bucket.0.store.get_opts(&key, options).await)?;
+                let result =
+                    bucket.record_result(Access::Read, bucket.0.store.get_opts(&key, options).await)?;
                 Ok::<_, String>(Some((
-                    result.into_stream().map(move |chunk| bucket.noted(Access::Read, chunk)),
+                    result.into_stream().map(move |chunk| bucket.record_result(Access::Read, chunk)),
                     end,
                 )))
             }
@@ -225,23 +240,24 @@ impl Bucket {
         .boxed()
     }
 
-    /// One page of the names that guests can use: neither folder markers nor keys such as `a//b`.
-    async fn names(&self, token: Option<&str>) -> Result<list::Page, String> {
-        let (keys, next) = match self.page(token, limit::KEYS_LISTED_MAX).await {
+    /// Lists one page of object names. Skips keys that guests cannot use, such as directory markers and
+    /// `a//b`.
+    async fn list_names(&self, token: Option<&str>) -> Result<list::Page, String> {
+        let (keys, next) = match self.list_page(token, limit::KEYS_LISTED_MAX).await {
             Ok(page) => page,
             Err(denied @ ListError::Denied) => return Err(denied.to_string()),
-            Err(error) => return Err(self.failed(error.to_string(), None)),
+            Err(error) => return Err(self.record_failure(error.to_string(), None)),
         };
-        self.0.health.responded(None);
+        self.0.health.record_response(None);
         let names = keys.iter().filter_map(|key| key.strip_prefix(&self.0.address.prefix));
-        Ok((names.filter(|name| self.key(name).is_ok()).map(str::to_owned).collect(), next))
+        Ok((names.filter(|name| self.object_key(name).is_ok()).map(str::to_owned).collect(), next))
     }
 }
 
-/// A multipart upload. It is aborted if this is dropped while it holds one.
-struct Upload(Option<Box<dyn MultipartUpload>>);
+/// A guard that aborts the multipart upload that it holds when dropped.
+struct UploadGuard(Option<Box<dyn MultipartUpload>>);
 
-impl Drop for Upload {
+impl Drop for UploadGuard {
     fn drop(&mut self) {
         if let (Some(mut upload), Ok(runtime)) = (self.0.take(), Handle::try_current()) {
             runtime.spawn(async move { timeout(limit::BUCKET_ANSWER, upload.abort()).await });
@@ -249,8 +265,8 @@ impl Drop for Upload {
     }
 }
 
-/// The root cause of an error, shortened.
-fn innermost(error: &dyn std::error::Error) -> String {
+/// Returns the truncated message of an error's root cause.
+fn root_cause(error: &dyn std::error::Error) -> String {
     let mut cause = error;
     while let Some(source) = cause.source() {
         cause = source;
@@ -260,7 +276,7 @@ fn innermost(error: &dyn std::error::Error) -> String {
 
 impl Container for Bucket {
     fn put(&self, name: String, chunks: Chunks) -> Later<()> {
-        let (bucket, key) = (self.clone(), self.key(&name));
+        let (bucket, key) = (self.clone(), self.object_key(&name));
         async move { bucket.write(key?, chunks).await }.boxed()
     }
 
@@ -288,7 +304,7 @@ impl Container for Bucket {
             let bucket = bucket.clone();
             async move {
                 let Some(token) = token else { return Ok(None) };
-                let (names, next) = bucket.names(token.as_deref()).await?;
+                let (names, next) = bucket.list_names(token.as_deref()).await?;
                 Ok::<_, String>(Some((stream::iter(names).map(Ok), next.map(Some))))
             }
         });
@@ -298,10 +314,10 @@ impl Container for Bucket {
     fn delete(&self, names: Vec<String>) -> Later<()> {
         let bucket = self.clone();
         async move {
-            let keys = names.iter().map(|name| bucket.key(name)).collect::<Result<Vec<_>, _>>()?;
+            let keys = names.iter().map(|name| bucket.object_key(name)).collect::<Result<Vec<_>, _>>()?;
             let mut deleted = bucket.0.store.delete_stream(stream::iter(keys.into_iter().map(Ok)).boxed());
             while let Some(result) = deleted.next().await {
-                bucket.found(result).await?;
+                bucket.handle_read_result(result).await?;
             }
             Ok(())
         }

@@ -1,4 +1,4 @@
-//! Reports the external providers that fail, and probes them so that a recovery is noticed without traffic.
+//! Reports failing external providers, and probes them so that a recovery is detected without traffic.
 
 use super::{NodeProviders, Workload};
 use crate::health::{Health, Outage};
@@ -7,17 +7,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
-/// It is only read, and need not exist.
+/// The key that probes read. It does not need to exist.
 const PROBE_KEY: &str = "orbweave-probe";
 
 #[doc(hidden)]
 impl NodeProviders {
-    /// The providers of services that fail on this node.
+    /// Returns the current outages of the providers that services use on this node.
     pub fn outages(&self) -> Vec<Outage> {
         self.all_workloads().iter().flat_map(|workload| workload.outages()).collect()
     }
 
-    /// Sends one request to each of them.
+    /// Sends one probe request to each failing provider.
     pub async fn probe_outages(&self) {
         let workloads = self.all_workloads();
         let probes = workloads.iter().flat_map(|workload| {
@@ -31,9 +31,9 @@ impl NodeProviders {
     }
 
     fn probe(&self, workload: &Workload, outage: &Outage) -> Option<BoxFuture<'static, ()>> {
-        let granted = workload.granted.load();
+        let grants = workload.grants.load();
         Some(match outage.name.split_once('.')? {
-            ("keyvalue", name) => granted
+            ("keyvalue", name) => grants
                 .stores
                 .get(name)?
                 .current()
@@ -42,8 +42,8 @@ impl NodeProviders {
                 .boxed(),
             (_, name) => {
                 let (used, network) =
-                    (granted.uses.containers.get(name)?, (&workload.lasting.exit, &self.0.tls));
-                let bucket = self.0.blobs.bucket(name, used, network, &self.0.secrets)?;
+                    (grants.uses.containers.get(name)?, (&workload.retained.egress, &self.0.tls));
+                let bucket = self.0.blobs.open_bucket(name, used, network, &self.0.secrets)?;
                 async move { drop(tokio::time::timeout(PROBE_TIMEOUT, bucket.probe()).await) }.boxed()
             }
         })
@@ -52,11 +52,12 @@ impl NodeProviders {
 
 impl Workload {
     fn outages(&self) -> Vec<Outage> {
-        let (granted, exit) = (self.granted.load(), &self.lasting.exit);
-        let stores = granted.uses.stores.iter().map(|(name, used)| ("keyvalue", name, &used.url));
-        let containers = granted.uses.containers.iter().map(|(name, used)| ("blobstore", name, &used.s3));
+        let (grants, egress) = (self.grants.load(), &self.retained.egress);
+        let stores = grants.uses.stores.iter().map(|(name, used)| ("keyvalue", name, &used.url));
+        let containers = grants.uses.containers.iter().map(|(name, used)| ("blobstore", name, &used.s3));
         let outage = |(kind, name, url): (&str, &String, &Option<String>)| {
-            Health::find(&exit.providers, &format!("{kind}.{name}"), url.as_ref()?)?.outage(&exit.workload)
+            Health::find(&egress.providers, &format!("{kind}.{name}"), url.as_ref()?)?
+                .outage(&egress.workload)
         };
         stores.chain(containers).filter_map(outage).collect()
     }

@@ -1,9 +1,9 @@
-//! The body of a response as it comes in, within its time and its size.
+//! A streaming response body with a read timeout and a size limit.
 
-use super::error::of_exchange;
+use super::error::from_hyper_error;
 use super::pool::{Connection, Pool};
 use crate::limit;
-use crate::share::Share;
+use crate::share::WorkloadShare;
 use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
 use hyper::body::Incoming;
@@ -18,14 +18,14 @@ use tokio::time::{Instant, Sleep, sleep};
 
 pub(super) struct ResponseBody {
     incoming: Incoming,
-    /// Until it is back in its pool.
+    /// The connection, until it is returned to the pool or closed.
     connection: Option<Connection>,
     pool: Arc<Pool>,
-    between_bytes: Duration,
+    read_timeout: Duration,
     runtime: Handle,
-    /// Made when the reader waits for the first time.
-    due: Option<Pin<Box<Sleep>>>,
-    waits: bool,
+    /// The read timeout's timer, created when the reader first has to wait.
+    timer: Option<Pin<Box<Sleep>>>,
+    is_waiting: bool,
     bytes_left: u64,
 }
 
@@ -34,39 +34,39 @@ impl ResponseBody {
         incoming: Incoming,
         connection: Connection,
         pool: &Arc<Pool>,
-        between_bytes: Duration,
+        read_timeout: Duration,
         runtime: Handle,
     ) -> Self {
         Self {
             incoming,
             connection: Some(connection),
             pool: Arc::clone(pool),
-            between_bytes,
+            read_timeout,
             runtime,
-            due: None,
-            waits: false,
+            timer: None,
+            is_waiting: false,
             bytes_left: limit::HTTP_BODY_BYTES_MAX,
         }
     }
 
-    pub fn share(&self) -> &Share {
-        &self.pool.exit.share
+    pub fn share(&self) -> &WorkloadShare {
+        &self.pool.egress.share
     }
 
     pub fn runtime(&self) -> &Handle {
         &self.runtime
     }
 
-    /// The next frame, without a timeout.
+    /// Polls for the next frame, without applying the read timeout.
     pub fn poll_incoming(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, HttpError>>> {
         Poll::Ready(match ready!(Pin::new(&mut self.incoming).poll_frame(cx)) {
             None => {
-                self.done();
+                self.release_connection();
                 None
             }
             Some(Err(error)) => {
                 self.connection = None;
-                Some(Err(of_exchange(error).code))
+                Some(Err(from_hyper_error(error).code))
             }
             Some(Ok(frame)) => {
                 let len = frame.data_ref().map_or(0, Bytes::len) as u64;
@@ -78,37 +78,37 @@ impl ResponseBody {
                 };
                 self.bytes_left = left;
                 if self.incoming.is_end_stream() {
-                    self.done();
+                    self.release_connection();
                 }
                 Some(Ok(frame))
             }
         })
     }
 
-    /// The next request may use the connection.
-    fn done(&mut self) {
+    /// Returns the connection to the pool for the next request.
+    fn release_connection(&mut self) {
         if let Some(connection) = self.connection.take() {
             self.pool.put(connection);
         }
     }
 
-    /// Ready once nothing came for too long.
-    fn poll_due(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        let due = match &mut self.due {
-            Some(due) => {
-                if !self.waits {
-                    due.as_mut().reset(Instant::now() + self.between_bytes);
+    /// Polls the read timeout, which is ready once no data has arrived for too long.
+    fn poll_timeout(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        let timer = match &mut self.timer {
+            Some(timer) => {
+                if !self.is_waiting {
+                    timer.as_mut().reset(Instant::now() + self.read_timeout);
                 }
-                due
+                timer
             }
             None => {
-                // Guests are driven by threads that know no timers.
+                // Guest threads have no timer driver, so enter the runtime.
                 let _entered = self.runtime.enter();
-                self.due.insert(Box::pin(sleep(self.between_bytes)))
+                self.timer.insert(Box::pin(sleep(self.read_timeout)))
             }
         };
-        self.waits = true;
-        due.as_mut().poll(cx)
+        self.is_waiting = true;
+        timer.as_mut().poll(cx)
     }
 }
 
@@ -121,11 +121,11 @@ impl Body for ResponseBody {
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, HttpError>>> {
         let Poll::Ready(frame) = self.poll_incoming(cx) else {
-            ready!(self.poll_due(cx));
+            ready!(self.poll_timeout(cx));
             self.connection = None;
             return Poll::Ready(Some(Err(HttpError::ConnectionReadTimeout)));
         };
-        self.waits = false;
+        self.is_waiting = false;
         Poll::Ready(frame)
     }
 
@@ -140,9 +140,9 @@ impl Body for ResponseBody {
 
 impl Drop for ResponseBody {
     fn drop(&mut self) {
-        // A reader that knows the length asks for no more than that.
+        // A reader that knows the length may not poll for the end of the stream.
         if self.incoming.is_end_stream() {
-            self.done();
+            self.release_connection();
         }
     }
 }

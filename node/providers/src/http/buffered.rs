@@ -1,7 +1,8 @@
-//! Reads a small response ahead of its guest, so that an unread response does not hold a connection.
+//! Buffers small responses before the guest reads them, so that an unread response does not hold a
+//! connection.
 
 use super::body::ResponseBody;
-use crate::connect::Driver;
+use crate::connect::ConnectionTask;
 use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
 use http_body_util::BodyExt;
@@ -13,70 +14,74 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker, ready};
 use tokio::sync::OwnedSemaphorePermit;
 
-/// A body of up to this size is buffered whole.
+/// Maximum size of a body that is buffered completely.
 const BYTES_MAX: u64 = 256 * 1024;
-/// A frame takes this beside its bytes. The first also keeps the connection's read buffer alive.
-const FRAME_BYTES: usize = 128;
+/// Memory overhead per buffered frame. The first frame is charged `READ_BUFFER_BYTES` instead, because it
+/// keeps the connection's read buffer alive.
+const FRAME_OVERHEAD_BYTES: usize = 128;
 const READ_BUFFER_BYTES: usize = 8 * 1024;
 
-type Item = Result<Frame<Bytes>, HttpError>;
+type FrameResult = Result<Frame<Bytes>, HttpError>;
 
-struct State {
+struct BufferState {
     body: ResponseBody,
-    /// Each with its part of the workload's memory for buffers.
-    frames: VecDeque<(Item, Option<OwnedSemaphorePermit>)>,
+    /// The buffered frames, each with its permit from the workload's buffer budget.
+    frames: VecDeque<(FrameResult, Option<OwnedSemaphorePermit>)>,
     bytes: u64,
     has_ended: bool,
-    /// The guest reads, so only its waker may be registered with the connection.
+    /// Whether the guest has started reading from the connection. From then on, only its waker may be
+    /// registered there.
     is_being_read: bool,
 }
 
-struct Buffered {
-    state: Arc<Mutex<State>>,
-    reader: Option<Driver>,
+struct BufferedBody {
+    state: Arc<Mutex<BufferState>>,
+    reader: Option<ConnectionTask>,
 }
 
 pub(super) fn read_ahead(body: ResponseBody) -> HttpBody {
     if body.size_hint().lower() > BYTES_MAX {
         return body.boxed_unsync();
     }
-    let mut state = State { body, frames: VecDeque::new(), bytes: 0, has_ended: false, is_being_read: false };
-    // Most small bodies arrive with their head, and need no task.
-    let is_done = state.poll_ahead(&mut Context::from_waker(Waker::noop())).is_ready();
+    let mut state =
+        BufferState { body, frames: VecDeque::new(), bytes: 0, has_ended: false, is_being_read: false };
+    // Most small bodies arrive together with the headers, and need no background task.
+    let is_done = state.poll_read_ahead(&mut Context::from_waker(Waker::noop())).is_ready();
     let runtime = (!is_done).then(|| state.body.runtime().clone());
     let state = Arc::new(Mutex::new(state));
     let reader = runtime.map(|runtime| {
         let state = Arc::downgrade(&state);
-        let read =
-            poll_fn(move |cx| state.upgrade().map_or(Poll::Ready(()), |state| lock(&state).poll_ahead(cx)));
-        Driver(runtime.spawn(read).abort_handle())
+        let read = poll_fn(move |cx| {
+            state.upgrade().map_or(Poll::Ready(()), |state| lock(&state).poll_read_ahead(cx))
+        });
+        ConnectionTask(runtime.spawn(read).abort_handle())
     });
-    Buffered { state, reader }.boxed_unsync()
+    BufferedBody { state, reader }.boxed_unsync()
 }
 
-fn lock(state: &Mutex<State>) -> MutexGuard<'_, State> {
+fn lock(state: &Mutex<BufferState>) -> MutexGuard<'_, BufferState> {
     state.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-fn len(item: &Item) -> usize {
+fn frame_len(item: &FrameResult) -> usize {
     item.as_ref().ok().and_then(Frame::data_ref).map_or(0, Bytes::len)
 }
 
-impl State {
-    /// Ready when nothing more is to be read ahead.
-    fn poll_ahead(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+impl BufferState {
+    /// Buffers incoming frames. Returns `Ready` when read-ahead is finished.
+    fn poll_read_ahead(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         while !self.is_being_read && !self.has_ended && self.bytes <= BYTES_MAX {
             let Some(item) = ready!(self.body.poll_incoming(cx)) else {
                 self.has_ended = true;
                 break;
             };
-            let overhead = if self.frames.is_empty() { READ_BUFFER_BYTES } else { FRAME_BYTES };
-            let permit = self.body.share().buffer(len(&item) + overhead);
-            let has_room = permit.is_some();
-            self.bytes += len(&item) as u64;
+            let overhead = if self.frames.is_empty() { READ_BUFFER_BYTES } else { FRAME_OVERHEAD_BYTES };
+            let permit = self.body.share().try_acquire_buffer(frame_len(&item) + overhead);
+            let has_capacity = permit.is_some();
+            self.bytes += frame_len(&item) as u64;
             self.has_ended = item.is_err() || self.body.is_end_stream();
             self.frames.push_back((item, permit));
-            if !has_room {
+            if !has_capacity {
                 break;
             }
         }
@@ -84,14 +89,14 @@ impl State {
     }
 }
 
-impl Body for Buffered {
+impl Body for BufferedBody {
     type Data = Bytes;
     type Error = HttpError;
 
-    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Item>> {
+    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<FrameResult>> {
         let mut state = lock(&self.state);
         if let Some((item, _)) = state.frames.pop_front() {
-            state.bytes -= len(&item) as u64;
+            state.bytes -= frame_len(&item) as u64;
             return Poll::Ready(Some(item));
         }
         if state.has_ended {

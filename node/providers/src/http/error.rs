@@ -1,21 +1,21 @@
-//! What went wrong, in the words of `wasi:http`.
+//! Converts connection, TLS and HTTP errors into `wasi:http` error codes.
 
-use crate::connect::Refusal;
+use crate::connect::ConnectError;
 use orbweave_wasm::{HttpError, HttpFailure};
 use rustls::Error as TlsError;
 use std::error::Error;
 use std::io::{self, ErrorKind};
 
-pub(super) fn of_refusal(refusal: Refusal) -> HttpFailure {
-    let why = Some(refusal.to_string());
-    let code = match refusal {
-        Refusal::NotNamed { .. } => HttpError::HttpRequestDenied,
-        Refusal::Private(_) => HttpError::DestinationIpProhibited,
-        Refusal::Unknown { .. } => HttpError::DnsError { rcode: None, info_code: None },
-        Refusal::LookupTimeout(_) => HttpError::DnsTimeout,
-        Refusal::Limit(_) => HttpError::ConnectionLimitReached,
-        Refusal::Timeout(_) => HttpError::ConnectionTimeout,
-        Refusal::Failed { source, .. } => match source.kind() {
+pub(super) fn from_connect_error(error: ConnectError) -> HttpFailure {
+    let why = Some(error.to_string());
+    let code = match error {
+        ConnectError::NotInManifest { .. } => HttpError::HttpRequestDenied,
+        ConnectError::NoPublicAddress(_) => HttpError::DestinationIpProhibited,
+        ConnectError::LookupFailed { .. } => HttpError::DnsError { rcode: None, info_code: None },
+        ConnectError::LookupTimeout(_) => HttpError::DnsTimeout,
+        ConnectError::Limit(_) => HttpError::ConnectionLimitReached,
+        ConnectError::Timeout(_) => HttpError::ConnectionTimeout,
+        ConnectError::Failed { source, .. } => match source.kind() {
             ErrorKind::ConnectionRefused => HttpError::ConnectionRefused,
             ErrorKind::TimedOut => HttpError::ConnectionTimeout,
             ErrorKind::HostUnreachable | ErrorKind::NetworkUnreachable => HttpError::DestinationUnavailable,
@@ -25,7 +25,7 @@ pub(super) fn of_refusal(refusal: Refusal) -> HttpFailure {
     HttpFailure { code, why }
 }
 
-pub(super) fn of_tls(error: io::Error) -> HttpFailure {
+pub(super) fn from_tls_error(error: io::Error) -> HttpFailure {
     let code = match error.get_ref().and_then(|error| error.downcast_ref::<TlsError>()) {
         Some(TlsError::InvalidCertificate(_) | TlsError::NoCertificatesPresented) => {
             HttpError::TlsCertificateError
@@ -39,8 +39,8 @@ pub(super) fn of_tls(error: io::Error) -> HttpFailure {
     HttpFailure { code, why: Some(format!("TLS: {error}")) }
 }
 
-pub(super) fn of_exchange(error: hyper::Error) -> HttpFailure {
-    if let Some(HttpError::HttpRequestBodySize(max)) = source_of(&error) {
+pub(super) fn from_hyper_error(error: hyper::Error) -> HttpFailure {
+    if let Some(HttpError::HttpRequestBodySize(max)) = source_http_error(&error) {
         return HttpError::HttpRequestBodySize(*max).into();
     }
     let code = if error.is_timeout() {
@@ -57,6 +57,6 @@ pub(super) fn of_exchange(error: hyper::Error) -> HttpFailure {
     HttpFailure { code, why: Some(error.to_string()) }
 }
 
-fn source_of(error: &hyper::Error) -> Option<&HttpError> {
+fn source_http_error(error: &hyper::Error) -> Option<&HttpError> {
     error.source()?.downcast_ref()
 }

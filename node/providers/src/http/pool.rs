@@ -1,46 +1,46 @@
-//! The idle connections of one workload, which are used again.
+//! A pool of one workload's idle HTTP connections.
 
 use super::Target;
-use crate::connect::{Driver, Exit};
+use crate::connect::{ConnectionTask, Egress};
 use crate::limit;
-use crate::share::Idle;
+use crate::share::IdleConnections;
 use hyper::client::conn::http1::SendRequest;
 use orbweave_wasm::HttpBody;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Instant;
 use tokio::sync::OwnedSemaphorePermit;
 
-/// A connection to one target, for one request at a time. It is closed with this.
+/// A connection to one target, which serves one request at a time. Dropping it closes the connection.
 pub(super) struct Connection {
     target: Target,
     pub sender: SendRequest<HttpBody>,
-    /// While it serves a guest's call: the call's right to an open request.
+    /// The permit for the guest's open request, held while the connection serves that request.
     pub permit: Option<OwnedSemaphorePermit>,
     idle_since: Instant,
-    _driver: Driver,
+    _driver: ConnectionTask,
 }
 
 impl Connection {
-    pub fn new(target: Target, sender: SendRequest<HttpBody>, driver: Driver) -> Self {
+    pub fn new(target: Target, sender: SendRequest<HttpBody>, driver: ConnectionTask) -> Self {
         Self { target, sender, permit: None, idle_since: Instant::now(), _driver: driver }
     }
 }
 
 pub(super) struct Pool {
-    pub exit: Arc<Exit>,
-    /// The one that was used last is the last.
+    pub egress: Arc<Egress>,
+    /// The idle connections, least recently used first.
     idle: Mutex<Vec<Connection>>,
 }
 
 impl Pool {
-    pub fn new(exit: &Arc<Exit>) -> Arc<Self> {
-        let pool = Arc::new(Self { exit: Arc::clone(exit), idle: Mutex::default() });
-        let idle: Weak<dyn Idle> = Arc::<Self>::downgrade(&pool);
-        exit.share.add_idle(&idle);
+    pub fn new(egress: &Arc<Egress>) -> Arc<Self> {
+        let pool = Arc::new(Self { egress: Arc::clone(egress), idle: Mutex::default() });
+        let idle: Weak<dyn IdleConnections> = Arc::<Self>::downgrade(&pool);
+        egress.share.register_idle(&idle);
         pool
     }
 
-    /// An idle connection to this target, if there is one.
+    /// Removes and returns an idle connection to `target`, if there is one.
     pub fn take(&self, target: &Target) -> Option<Connection> {
         let mut idle = self.idle();
         idle.retain(|connection| {
@@ -50,12 +50,13 @@ impl Pool {
         Some(idle.remove(at))
     }
 
-    /// Keeps a connection whose last response was read to its end, unless somebody needs its place.
+    /// Returns a connection to the pool after its response was read completely. Closes it instead if
+    /// connection permits are scarce.
     pub fn put(&self, mut connection: Connection) {
-        // Released last, so that the next request of the call finds this connection.
+        // Release the permit last, so that the call's next request finds this connection in the pool.
         let _permit = connection.permit.take();
         let mut idle = self.idle();
-        if self.exit.share.has_room_for_idle() {
+        if self.egress.share.may_keep_idle() {
             connection.idle_since = Instant::now();
             idle.push(connection);
         }
@@ -66,13 +67,13 @@ impl Pool {
     }
 }
 
-impl Idle for Pool {
+impl IdleConnections for Pool {
     fn close_one(&self) -> bool {
         let mut idle = self.idle();
-        let is_any = !idle.is_empty();
-        if is_any {
+        let has_idle = !idle.is_empty();
+        if has_idle {
             idle.remove(0);
         }
-        is_any
+        has_idle
     }
 }

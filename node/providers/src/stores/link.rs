@@ -1,12 +1,12 @@
-//! The connection that all users of a store share, and the policy for retries.
+//! The connection shared by all users of a store, and its retry policy.
 //!
-//! A request is repeated only if it cannot have been applied, or if it is a read.
+//! A request is retried only if it is a read or cannot have been applied.
 
-use crate::connect::Exit;
+use crate::connect::Egress;
 pub(super) use crate::health::Access;
 use crate::health::Health;
 use crate::limit;
-use crate::share::Idle;
+use crate::share::IdleConnections;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use std::future::Future;
@@ -15,25 +15,29 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-/// Requests are retried for so long, and only so long into an outage. Later ones fail quickly.
-const RETRY_FOR: Duration = Duration::from_millis(1_500);
+/// How long a request is retried, counted from the start of the request or of the outage, whichever is
+/// earlier. Later requests in an outage fail fast.
+const RETRY_WINDOW: Duration = Duration::from_millis(1_500);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
-/// If a response takes longer, the server may hang, so later requests get a new connection.
+/// Response time after which the server is assumed to hang, so that later requests use a new connection.
 const STALLED_AFTER: Duration = Duration::from_secs(2);
-/// If connecting takes longer, another attempt starts beside it: a replica may have replaced a server that hangs.
+/// Delay after which another connection attempt starts in parallel, because a replica may have replaced a
+/// hung server.
 const REDIAL_AFTER: Duration = Duration::from_millis(1_500);
-/// A connection that was idle for longer is replaced: load balancers and NATs drop those without notice.
+/// Idle time after which a connection is replaced, because load balancers and NATs silently drop idle
+/// connections.
 const IDLE_MAX: Duration = Duration::from_secs(120);
-/// A guest's short timeout says nothing about the server.
+/// Minimum wait for a timeout to count as an outage. A guest's shorter timeout does not indicate a server
+/// problem.
 const OUTAGE_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 
 pub(super) const TIMED_OUT: &str = "it did not answer in time";
 const MAY_BE_WRITTEN: &str = "; it may have been written";
 
-/// Why a request to a server failed.
+/// An error from a request to a store's server.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Fault {
-    /// The server works, and rejects this request. Nothing was applied.
+    /// The server is healthy but rejected this request. Nothing was applied.
     Rejected(String),
     /// Nothing was applied, and a retry may succeed.
     Unavailable(String),
@@ -41,7 +45,8 @@ pub(super) enum Fault {
     Unusable(String),
     /// The request may have been applied.
     Interrupted(String),
-    /// We closed the connection because of a response, perhaps to another request. It may have been applied.
+    /// The client closed the connection because of a response, possibly to another request. This request may
+    /// have been applied.
     Aborted(String),
     /// The deadline passed. If the request was sent, it may have been applied.
     TimedOut { was_sent: bool },
@@ -75,46 +80,46 @@ pub(super) trait Dial: Send + Sync + 'static {
 
     fn dial(&self) -> impl Future<Output = Result<Self::Connection, Fault>> + Send;
 
-    /// Whether it can take another request.
+    /// Returns whether the connection can accept another request.
     fn is_open(connection: &Self::Connection) -> bool;
 }
 
-/// A connection that is opened on first use, and again after it has broken.
-pub(super) struct Link<D: Dial> {
+/// A connection to a store that is opened on first use and reopened after a failure.
+pub(super) struct StoreLink<D: Dial> {
     pub dialer: D,
-    /// As the manifest calls the store.
+    /// The store's name in the manifest.
     name: String,
     health: Arc<Health>,
-    state: Mutex<State<D::Connection>>,
-    /// Held by the one request that connects.
+    state: Mutex<LinkState<D::Connection>>,
+    /// A lock held by the one request that is connecting.
     dialing: tokio::sync::Mutex<()>,
 }
 
-struct State<C> {
+struct LinkState<C> {
     /// The connection, and when it was last used.
     open: Option<(Arc<C>, Instant)>,
-    /// The last failed attempt to connect.
-    refused: Option<(Instant, Fault)>,
-    /// The first failure since the last success.
+    /// The time and error of the last failed connection attempt.
+    last_connect_failure: Option<(Instant, Fault)>,
+    /// The time of the first failure since the last success.
     failing_since: Option<Instant>,
 }
 
-impl<D: Dial> Link<D> {
-    /// Its connection is closed while idle if others need its place.
-    pub fn new(dialer: D, (name, url): (&str, &str), exit: &Exit) -> Arc<Self> {
+impl<D: Dial> StoreLink<D> {
+    /// Creates an unconnected link. Its connection is closed while idle if the permit is needed elsewhere.
+    pub fn new(dialer: D, (name, url): (&str, &str), egress: &Egress) -> Arc<Self> {
         let link = Arc::new(Self {
             dialer,
             name: name.to_owned(),
-            health: Health::of(&exit.providers, format!("keyvalue.{name}"), url),
-            state: Mutex::new(State { open: None, refused: None, failing_since: None }),
+            health: Health::get_or_create(&egress.providers, format!("keyvalue.{name}"), url),
+            state: Mutex::new(LinkState { open: None, last_connect_failure: None, failing_since: None }),
             dialing: tokio::sync::Mutex::default(),
         });
-        let idle: Weak<dyn Idle> = Arc::<Self>::downgrade(&link);
-        exit.share.add_idle(&idle);
+        let idle: Weak<dyn IdleConnections> = Arc::<Self>::downgrade(&link);
+        egress.share.register_idle(&idle);
         link
     }
 
-    /// Sends a request, with retries. The error is for the guest.
+    /// Sends a request, retrying if that is safe. The error is shown to the guest.
     pub async fn request<T, F: Future<Output = Result<T, Fault>>>(
         &self,
         (access, deadline): (Access, Instant),
@@ -126,18 +131,18 @@ impl<D: Dial> Link<D> {
                 Ok(connection) => (self.attempt(connection, deadline, &send).await, true),
                 Err(fault) => (Err(fault), false),
             };
-            let (fault, may_retry, is_unknown) = match result {
+            let (fault, may_retry, is_indeterminate) = match result {
                 Ok(response) => {
-                    self.responded(Some(access));
+                    self.record_response(Some(access));
                     return Ok(response);
                 }
                 Err(Fault::Rejected(reason)) => {
-                    self.responded(None);
-                    return Err(self.error(&reason));
+                    self.record_response(None);
+                    return Err(self.format_error(&reason));
                 }
                 Err(Fault::Aborted(reason)) => {
-                    let unknown = if access == Access::Write { MAY_BE_WRITTEN } else { "" };
-                    return Err(self.error(&format!("{reason}{unknown}")));
+                    let suffix = if access == Access::Write { MAY_BE_WRITTEN } else { "" };
+                    return Err(self.format_error(&format!("{reason}{suffix}")));
                 }
                 Err(fault @ (Fault::Unavailable(_) | Fault::TimedOut { was_sent: false })) => {
                     (fault, true, false)
@@ -150,14 +155,14 @@ impl<D: Dial> Link<D> {
             let now = Instant::now();
             let since = started.min(*self.state().failing_since.get_or_insert(now));
             let pause = if is_retry { RETRY_PAUSE } else { Duration::ZERO };
-            if !may_retry || now + pause >= deadline || (is_retry && now >= since + RETRY_FOR) {
+            if !may_retry || now + pause >= deadline || (is_retry && now >= since + RETRY_WINDOW) {
                 let reason = fault.reason();
                 if !matches!(fault, Fault::TimedOut { .. }) || now - started >= OUTAGE_TIMEOUT_MIN {
-                    let is_refused_write = access == Access::Write && was_sent && !is_unknown;
-                    self.health.failed(reason, is_refused_write.then_some(access));
+                    let is_refused_write = access == Access::Write && was_sent && !is_indeterminate;
+                    self.health.record_failure(reason, is_refused_write.then_some(access));
                 }
-                let unknown = if is_unknown { MAY_BE_WRITTEN } else { "" };
-                return Err(self.error(&format!("{reason}{unknown}")));
+                let suffix = if is_indeterminate { MAY_BE_WRITTEN } else { "" };
+                return Err(self.format_error(&format!("{reason}{suffix}")));
             }
             if std::mem::replace(&mut is_retry, true) {
                 sleep(pause).await;
@@ -165,21 +170,21 @@ impl<D: Dial> Link<D> {
         }
     }
 
-    /// An error for the guest.
-    pub fn error(&self, reason: &str) -> String {
+    /// Formats an error message for the guest, prefixed with the store's name.
+    pub fn format_error(&self, reason: &str) -> String {
         format!("the store {}: {reason}", self.name)
     }
 
-    fn responded(&self, accepted: Option<Access>) {
+    fn record_response(&self, accepted: Option<Access>) {
         self.state().failing_since = None;
-        self.health.responded(accepted);
+        self.health.record_response(accepted);
     }
 
     async fn connection(&self, deadline: Instant) -> Result<Arc<D::Connection>, Fault> {
-        if let Some(connection) = self.current() {
+        if let Some(connection) = self.current_connection() {
             return Ok(connection);
         }
-        // Boxed, or every request would carry the state of a TLS handshake.
+        // Boxed, so that not every request future includes the state of a TLS handshake.
         let connected = timeout_at(deadline, Box::pin(self.connect())).await;
         connected.map_err(|_| Fault::TimedOut { was_sent: false })?
     }
@@ -194,12 +199,12 @@ impl<D: Dial> Link<D> {
         if let Ok(response) = timeout_at(deadline.min(Instant::now() + STALLED_AFTER), &mut response).await {
             return response;
         }
-        // Requests in flight keep the connection until they end.
+        // Stop using this connection for new requests. Requests in flight keep it open until they finish.
         self.state().open.take_if(|(open, _)| Arc::ptr_eq(open, &connection));
         timeout_at(deadline, response).await.unwrap_or(Err(Fault::TimedOut { was_sent: true }))
     }
 
-    fn current(&self) -> Option<Arc<D::Connection>> {
+    fn current_connection(&self) -> Option<Arc<D::Connection>> {
         let (mut state, now) = (self.state(), Instant::now());
         state.open.take_if(|(connection, used)| !D::is_open(connection) || now - *used > IDLE_MAX);
         let (connection, used) = state.open.as_mut()?;
@@ -207,20 +212,21 @@ impl<D: Dial> Link<D> {
         Some(Arc::clone(connection))
     }
 
-    /// One request connects, and the others wait for it. If it is cancelled, the next one takes over.
+    /// Connects to the store. One request dials while the others wait. If it is cancelled, the next one takes
+    /// over.
     async fn connect(&self) -> Result<Arc<D::Connection>, Fault> {
         let _dialing = self.dialing.lock().await;
-        if let Some(connection) = self.current() {
+        if let Some(connection) = self.current_connection() {
             return Ok(connection);
         }
-        if let Some(fault) = self.recent_refusal() {
+        if let Some(fault) = self.recent_connect_failure() {
             return Err(fault);
         }
         let dialed = timeout(limit::STORE_CONNECT, self.dial()).await;
         let dialed = dialed.unwrap_or(Err(Fault::TimedOut { was_sent: false })).map(Arc::new);
         let (mut state, now) = (self.state(), Instant::now());
         state.open = dialed.clone().ok().map(|connection| (connection, now));
-        state.refused = dialed.clone().err().map(|fault| (now, fault));
+        state.last_connect_failure = dialed.clone().err().map(|fault| (now, fault));
         dialed
     }
 
@@ -234,19 +240,19 @@ impl<D: Dial> Link<D> {
         }
     }
 
-    fn recent_refusal(&self) -> Option<Fault> {
+    fn recent_connect_failure(&self) -> Option<Fault> {
         let state = self.state();
-        let is_new = state.failing_since.is_none_or(|since| since.elapsed() < RETRY_FOR);
-        let rest = if is_new { RETRY_PAUSE } else { limit::STORE_REST };
-        state.refused.clone().filter(|(at, _)| at.elapsed() < rest).map(|(_, fault)| fault)
+        let is_new_outage = state.failing_since.is_none_or(|since| since.elapsed() < RETRY_WINDOW);
+        let backoff = if is_new_outage { RETRY_PAUSE } else { limit::STORE_REST };
+        state.last_connect_failure.clone().filter(|(at, _)| at.elapsed() < backoff).map(|(_, fault)| fault)
     }
 
-    fn state(&self) -> MutexGuard<'_, State<D::Connection>> {
+    fn state(&self) -> MutexGuard<'_, LinkState<D::Connection>> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl<D: Dial> Idle for Link<D> {
+impl<D: Dial> IdleConnections for StoreLink<D> {
     fn close_one(&self) -> bool {
         self.state().open.take_if(|(connection, _)| Arc::strong_count(connection) == 1).is_some()
     }

@@ -1,19 +1,19 @@
-//! Key-value buckets of NATS JetStream. Every change of a key has a revision, on which increments and
-//! compare-and-swap rely so that no other client's change is lost.
+//! Key-value stores in NATS JetStream buckets. Every change to a key has a revision, which increments and
+//! compare-and-swap use to avoid overwriting other clients' changes.
 
 mod bucket;
 mod connection;
 mod keys;
 
-use super::link::Link;
+use super::link::StoreLink;
 use super::servers::Servers;
-use crate::connect::Exit;
-use crate::entered::entered;
-use crate::login::Secret;
+use crate::connect::Egress;
+use crate::login::SecretRef;
+use crate::runtime_context::in_runtime;
 use crate::tls::Tls;
 use bucket::Bucket;
 use connection::Dialer;
-use keys::Lists;
+use keys::KeyListings;
 use orbweave_model::provider_url::NatsAddress;
 use orbweave_wasm::{KeyPage, Later, Store};
 use std::future::Future;
@@ -22,56 +22,68 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::time::Instant;
 
-/// One store.
-pub(crate) struct Nats {
-    link: Arc<Link<Dialer>>,
-    lists: Arc<Mutex<Lists>>,
+/// A key-value store backed by a NATS JetStream bucket.
+pub(crate) struct NatsStore {
+    link: Arc<StoreLink<Dialer>>,
+    lists: Arc<Mutex<KeyListings>>,
     runtime: Handle,
 }
 
-impl Nats {
-    /// Connects on first use. Call it within a tokio runtime.
+impl NatsStore {
+    /// Creates a store that connects on first use. Must be called within a tokio runtime.
     pub fn new(
         names: (&str, &str),
         NatsAddress { servers, bucket }: NatsAddress,
-        secret: Option<Secret>,
-        (exit, tls): (&Arc<Exit>, &Arc<Tls>),
+        secret: Option<SecretRef>,
+        (egress, tls): (&Arc<Egress>, &Arc<Tls>),
     ) -> Self {
-        let dialer = Dialer { servers: Arc::new(Servers::new(servers, secret, (exit, tls))), bucket };
-        Self { link: Link::new(dialer, names, exit), lists: Arc::default(), runtime: Handle::current() }
+        let dialer = Dialer { servers: Arc::new(Servers::new(servers, secret, (egress, tls))), bucket };
+        Self {
+            link: StoreLink::new(dialer, names, egress),
+            lists: Arc::default(),
+            runtime: Handle::current(),
+        }
     }
 
     fn run<T: Send + 'static, F: Future<Output = Result<T, String>> + Send + 'static>(
         &self,
-        within: Duration,
+        time_limit: Duration,
         operation: impl FnOnce(Bucket) -> F,
     ) -> Later<T> {
-        entered(
+        in_runtime(
             &self.runtime,
-            operation(Bucket { link: Arc::clone(&self.link), deadline: Instant::now() + within }),
+            operation(Bucket { link: Arc::clone(&self.link), deadline: Instant::now() + time_limit }),
         )
     }
 }
 
-impl Store for Nats {
-    fn get(&self, keys: Vec<String>, within: Duration) -> Later<Vec<Option<Vec<u8>>>> {
-        self.run(within, move |bucket| async move { bucket.get(&keys).await })
+impl Store for NatsStore {
+    fn get(&self, keys: Vec<String>, time_limit: Duration) -> Later<Vec<Option<Vec<u8>>>> {
+        self.run(time_limit, move |bucket| async move { bucket.get(&keys).await })
     }
 
-    fn set(&self, changes: Vec<(String, Option<Vec<u8>>)>, within: Duration) -> Later<()> {
-        self.run(within, move |bucket| async move { bucket.set(changes).await })
+    fn set(&self, changes: Vec<(String, Option<Vec<u8>>)>, time_limit: Duration) -> Later<()> {
+        self.run(time_limit, move |bucket| async move { bucket.set(changes).await })
     }
 
-    fn add(&self, key: String, delta: i64, within: Duration) -> Later<i64> {
-        self.run(within, move |bucket| async move { bucket.add(&key, delta).await })
+    fn add(&self, key: String, delta: i64, time_limit: Duration) -> Later<i64> {
+        self.run(time_limit, move |bucket| async move { bucket.add(&key, delta).await })
     }
 
-    fn swap(&self, key: String, was: Option<Vec<u8>>, value: Vec<u8>, within: Duration) -> Later<bool> {
-        self.run(within, move |bucket| async move { bucket.swap(&key, was.as_deref(), value.into()).await })
+    fn swap(
+        &self,
+        key: String,
+        expected: Option<Vec<u8>>,
+        value: Vec<u8>,
+        time_limit: Duration,
+    ) -> Later<bool> {
+        self.run(time_limit, move |bucket| async move {
+            bucket.swap(&key, expected.as_deref(), value.into()).await
+        })
     }
 
-    fn keys(&self, from: Option<u64>, within: Duration) -> Later<KeyPage> {
+    fn keys(&self, cursor: Option<u64>, time_limit: Duration) -> Later<KeyPage> {
         let lists = Arc::clone(&self.lists);
-        self.run(within, move |bucket| async move { keys::page(&bucket, &lists, from).await })
+        self.run(time_limit, move |bucket| async move { keys::list_page(&bucket, &lists, cursor).await })
     }
 }

@@ -1,11 +1,11 @@
-//! The servers of one store: those in its address, and those that they announce. The node's address policy
-//! applies to both.
+//! Tracks the servers of one store: those listed in its URL, and those that the listed servers announce. The
+//! node's address policy applies to both.
 
 use super::link::Fault;
-use crate::connect::{Asked, Exit, Refusal};
+use crate::connect::{ConnectError, ConnectRequest, Egress};
 use crate::limit;
-use crate::login::{self, Login, Secret};
-use crate::share::Place;
+use crate::login::{self, Login, SecretRef};
+use crate::share::ConnectionPermit;
 use crate::tls::Tls;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
@@ -18,23 +18,27 @@ use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-/// Announced servers that are remembered for the next connection.
+/// Maximum number of announced servers remembered for later connections.
 const ANNOUNCED_MAX: usize = 32;
-/// If a server has not responded after this, the next one is tried beside it.
-const TRY_NEXT_AFTER: Duration = Duration::from_millis(300);
+/// Time to wait for a connection attempt before starting the next one in parallel.
+const NEXT_ATTEMPT_DELAY: Duration = Duration::from_millis(300);
 
 pub(super) struct Servers {
-    pub exit: Arc<Exit>,
+    pub exit: Arc<Egress>,
     pub tls: Arc<Tls>,
-    /// Those in the address. At least one.
+    /// The servers listed in the store's URL. Never empty.
     listed: Vec<Server>,
     destinations: Vec<Destination>,
     announced: Mutex<Vec<Server>>,
-    secret: Option<Secret>,
+    secret: Option<SecretRef>,
 }
 
 impl Servers {
-    pub fn new(listed: Vec<Server>, secret: Option<Secret>, (exit, tls): (&Arc<Exit>, &Arc<Tls>)) -> Self {
+    pub fn new(
+        listed: Vec<Server>,
+        secret: Option<SecretRef>,
+        (exit, tls): (&Arc<Egress>, &Arc<Tls>),
+    ) -> Self {
         Self {
             exit: Arc::clone(exit),
             tls: Arc::clone(tls),
@@ -49,60 +53,69 @@ impl Servers {
         &self.listed[0]
     }
 
-    /// The login, read again for every connection.
+    /// Reads the store's login, if it has one. Called again for every connection.
     pub async fn login(&self) -> Result<Option<Login>, Fault> {
         let Some(secret) = &self.secret else { return Ok(None) };
         login::read(secret, &self.listed, &self.exit).await.map(Some).map_err(Fault::Unusable)
     }
 
-    /// A server that another one has announced.
-    pub fn announced_at(&self, host: &str, port: u16) -> Server {
+    /// Builds a `Server` from a host and port that another server announced.
+    pub fn announced_server(&self, host: &str, port: u16) -> Server {
         let host = host.trim_start_matches('[').trim_end_matches(']').to_ascii_lowercase();
         Server { scheme: self.first().scheme, host, port }
     }
 
-    /// Replaces the announced servers that later connections may start from.
-    pub fn remember(&self, servers: impl Iterator<Item = Server>) {
+    /// Replaces the set of announced servers that later connection attempts may use.
+    pub fn set_announced(&self, servers: impl Iterator<Item = Server>) {
         let is_useful = |server: &Server| !self.listed.contains(server) && server.destination().is_some();
         *self.announced() = servers.filter(is_useful).take(ANNOUNCED_MAX).collect();
     }
 
-    /// The name that a server's certificate must have. Clusters announce bare addresses, and share one name.
+    /// Returns the name to verify the server's certificate against. Clusters announce bare IP addresses and
+    /// share one certificate name, so those servers use the first listed host name.
     pub fn tls_name<'a>(&'a self, server: &'a Server) -> &'a str {
         let is_address = |server: &Server| server.host.parse::<IpAddr>().is_ok();
-        let borrows = is_address(server) && !self.listed.contains(server) && !is_address(self.first());
-        if borrows { &self.first().host } else { &server.host }
+        let uses_listed_name =
+            is_address(server) && !self.listed.contains(server) && !is_address(self.first());
+        if uses_listed_name { &self.first().host } else { &server.host }
     }
 
-    /// The same where announcements are not authenticated, so that only listed names can be trusted.
+    /// Like `tls_name`, but for protocols whose announcements are not authenticated. Only listed host names
+    /// are trusted.
     pub fn listed_tls_name<'a>(&'a self, server: &'a Server) -> &'a str {
         if self.listed.contains(server) { &server.host } else { &self.first().host }
     }
 
-    /// The addresses of a server that the policy allows.
+    /// Resolves a server, and returns the addresses that the address policy allows.
     pub async fn addresses(&self, server: &Server) -> Result<Vec<IpAddr>, Fault> {
-        let found = self.exit.found(&server.host, limit::STORE_CONNECT).await.map_err(fault)?;
+        let found = self.exit.resolve(&server.host, limit::STORE_CONNECT).await.map_err(refusal_to_fault)?;
         let Server { host, port, .. } = server;
-        let asked = Asked { host, port: *port, usual: *port, named: &self.destinations, field: "keyvalue" };
-        self.exit.allowed(asked, found).map_err(fault)
+        let target = ConnectRequest {
+            host,
+            port: *port,
+            default_port: *port,
+            destinations: &self.destinations,
+            field: "keyvalue",
+        };
+        self.exit.filter_allowed(target, found).map_err(refusal_to_fault)
     }
 
-    /// The right to one more connection.
-    pub async fn place(&self) -> Result<Place, Fault> {
-        self.exit.place(limit::STORE_CONNECT / 2).await.map_err(fault)
+    /// Acquires a permit for one connection.
+    pub async fn acquire_permit(&self) -> Result<ConnectionPermit, Fault> {
+        self.exit.acquire_connection(limit::STORE_CONNECT / 2).await.map_err(refusal_to_fault)
     }
 
     /// Connects over TCP, to an address that the policy allows.
-    pub async fn connect(&self, server: &Server) -> Result<(TcpStream, Place), Fault> {
+    pub async fn connect(&self, server: &Server) -> Result<(TcpStream, ConnectionPermit), Fault> {
         let addresses = self.addresses(server).await?;
-        let place = self.place().await?;
+        let permit = self.acquire_permit().await?;
         let connect = |address| async move {
-            self.exit.connect_to(&server.authority(), &[address], server.port).await.map_err(fault)
+            self.exit.connect_to(&server.authority(), &[address], server.port).await.map_err(refusal_to_fault)
         };
-        Ok((first_success(addresses, connect).await?, place))
+        Ok((first_success(addresses, connect).await?, permit))
     }
 
-    /// The listed servers, and then the announced ones.
+    /// Returns the listed servers, followed by the announced ones.
     pub fn all(&self) -> Vec<Server> {
         self.listed.iter().chain(&*self.announced()).cloned().collect()
     }
@@ -112,8 +125,11 @@ impl Servers {
     }
 }
 
-/// Tries candidates in order, and does not let a silent one hold up the rest. The error is the earliest
-/// candidate's that a retry could overcome, or else the first candidate's.
+/// Tries the candidates in order, with staggered parallel attempts so that an unresponsive candidate does not
+/// block the rest.
+///
+/// If all fail, returns the error of the earliest candidate whose failure is retryable, or else that of the
+/// first candidate.
 pub(super) async fn first_success<C, T, F: Future<Output = Result<T, Fault>>>(
     candidates: Vec<C>,
     attempt: impl Fn(C) -> F,
@@ -125,7 +141,7 @@ pub(super) async fn first_success<C, T, F: Future<Output = Result<T, Fault>>>(
             let attempt = attempt(candidate);
             running.push(async move { (position, attempt.await) });
         }
-        match timeout(TRY_NEXT_AFTER, running.next()).await {
+        match timeout(NEXT_ATTEMPT_DELAY, running.next()).await {
             Ok(Some((_, Ok(success)))) => return Ok(success),
             Ok(Some((position, Err(fault)))) => faults.push((position, fault)),
             Ok(None) => break,
@@ -133,12 +149,14 @@ pub(super) async fn first_success<C, T, F: Future<Output = Result<T, Fault>>>(
         }
     }
     let best = faults.into_iter().min_by_key(|(at, fault)| (!matches!(fault, Fault::Unavailable(_)), *at));
-    Err(best.map_or_else(|| Fault::Unusable("it has no server".to_owned()), |(_, fault)| fault))
+    Err(best.map_or_else(|| Fault::Unusable("no server is configured".to_owned()), |(_, fault)| fault))
 }
 
-fn fault(refusal: Refusal) -> Fault {
+fn refusal_to_fault(refusal: ConnectError) -> Fault {
     match refusal {
-        Refusal::NotNamed { .. } | Refusal::Private(_) => Fault::Unusable(refusal.to_string()),
+        ConnectError::NotInManifest { .. } | ConnectError::NoPublicAddress(_) => {
+            Fault::Unusable(refusal.to_string())
+        }
         _ => Fault::Unavailable(refusal.to_string()),
     }
 }

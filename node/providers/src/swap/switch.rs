@@ -1,7 +1,7 @@
-//! Stands between guests and the provider of a store. During a migration it notes the keys that they write, and holds
-//! their operations back while it is open which provider holds.
+//! Proxy between guests and a store's provider. During a migration it tracks the keys that guests write, and
+//! pauses their operations while it is undecided which provider is authoritative.
 
-use crate::entered::entered;
+use crate::runtime_context::in_runtime;
 use futures::FutureExt;
 use orbweave_core::migration::{Gate, LEDGER_PREFIX};
 use orbweave_wasm::{KeyPage, Later, Store};
@@ -12,12 +12,15 @@ use tokio::runtime::Handle;
 use tokio::sync::Notify;
 use tokio::time::timeout_at;
 
-/// Keys that wait to be copied.
-const NOTED_MAX: usize = 100_000;
-/// A node may hear of a migration so late, and have written after the copy began.
-const RECENT: Duration = Duration::from_secs(60);
-const UNAVAILABLE: &str = "unavailable: the store is changing its provider, and the old one does not answer";
-const UNKNOWN: &str = "it may have been written: the store was changing its provider";
+/// Maximum number of dirty keys waiting to be copied.
+const DIRTY_KEYS_MAX: usize = 100_000;
+/// How long a store counts as in use after a write. A node may learn of a migration this late, and may have
+/// written after the copy started.
+const RECENT_WRITE_WINDOW: Duration = Duration::from_secs(60);
+const UNAVAILABLE: &str =
+    "unavailable: the store is migrating to another provider, and the old provider does not respond";
+const INDETERMINATE_WRITE: &str =
+    "the value may have been written: the store was migrating to another provider";
 
 pub(crate) struct Switch {
     state: Mutex<State>,
@@ -27,225 +30,241 @@ pub(crate) struct Switch {
 
 struct State {
     store: Arc<dyn Store>,
-    /// How often its data has moved.
-    moves: u64,
-    /// Writes under way.
-    writes: usize,
+    /// Number of times the store has moved to another provider.
+    move_count: u64,
+    /// Number of writes in progress.
+    writes_in_flight: usize,
     last_write: Option<Instant>,
-    notes: Option<Notes>,
-    paused_max: Duration,
+    tracker: Option<WriteTracker>,
+    longest_pause: Duration,
 }
 
-/// What is kept while a migration runs.
-struct Notes {
+/// The gate and the dirty keys of a running migration.
+struct WriteTracker {
     migration: u64,
     gate: Gate,
     gate_since: Instant,
-    written: BTreeSet<String>,
-    /// Of writes that failed, and may still arrive: they are copied once more in each freeze.
-    doubtful: BTreeSet<String>,
-    /// Whether keys were taken out, and are not copied yet.
+    dirty_keys: BTreeSet<String>,
+    /// Keys of failed writes that may still be applied. They are copied again during each freeze.
+    indeterminate_keys: BTreeSet<String>,
+    /// Whether keys were taken from `dirty_keys` and have not been copied yet.
     is_copying: bool,
     has_overflowed: bool,
     is_in_use: bool,
 }
 
-impl Notes {
-    fn add(&mut self, keys: Vec<String>, is_doubtful: bool) {
-        self.has_overflowed |= self.written.len() + self.doubtful.len() + keys.len() > NOTED_MAX;
+impl WriteTracker {
+    fn add(&mut self, keys: Vec<String>, is_indeterminate: bool) {
+        self.has_overflowed |=
+            self.dirty_keys.len() + self.indeterminate_keys.len() + keys.len() > DIRTY_KEYS_MAX;
         if !self.has_overflowed {
-            self.doubtful.extend(keys.iter().filter(|_| is_doubtful).cloned());
-            self.written.extend(keys);
+            self.indeterminate_keys.extend(keys.iter().filter(|_| is_indeterminate).cloned());
+            self.dirty_keys.extend(keys);
         }
     }
 }
 
 impl State {
     fn gate(&self) -> Gate {
-        self.notes.as_ref().map_or(Gate::Old, |notes| notes.gate)
+        self.tracker.as_ref().map_or(Gate::Old, |tracker| tracker.gate)
     }
 
-    /// The task of a migration that has ended may still be running.
-    fn notes(&mut self, migration: u64) -> Option<&mut Notes> {
-        self.notes.as_mut().filter(|notes| notes.migration == migration)
+    /// Returns the tracker if it belongs to `migration`. The task of a finished migration may still be
+    /// running.
+    fn tracker_for(&mut self, migration: u64) -> Option<&mut WriteTracker> {
+        self.tracker.as_mut().filter(|tracker| tracker.migration == migration)
     }
 
     fn measure_pause(&mut self) {
-        if let Some(notes) = self.notes.as_ref().filter(|notes| notes.gate != Gate::Old) {
-            self.paused_max = self.paused_max.max(notes.gate_since.elapsed());
+        if let Some(tracker) = self.tracker.as_ref().filter(|tracker| tracker.gate != Gate::Old) {
+            self.longest_pause = self.longest_pause.max(tracker.gate_since.elapsed());
         }
     }
 }
 
 impl Switch {
-    /// Within a tokio runtime.
+    /// Creates a switch in front of `store`. Must be called within a tokio runtime.
     pub(super) fn new(store: Arc<dyn Store>) -> Arc<Self> {
-        let state =
-            State { store, moves: 0, writes: 0, last_write: None, notes: None, paused_max: Duration::ZERO };
+        let state = State {
+            store,
+            move_count: 0,
+            writes_in_flight: 0,
+            last_write: None,
+            tracker: None,
+            longest_pause: Duration::ZERO,
+        };
         Arc::new(Self { state: Mutex::new(state), gate_changed: Notify::new(), runtime: Handle::current() })
     }
 
-    /// The store, for one call of a guest.
+    /// Returns a handle to the store for one guest call.
     pub fn open(self: &Arc<Self>) -> Arc<dyn Store> {
-        Arc::new(Opened { switch: Arc::clone(self), listed: Arc::default() })
+        Arc::new(SwitchedStore { switch: Arc::clone(self), listing_store: Arc::default() })
     }
 
-    /// The current provider, for a probe.
+    /// Returns the current provider's store, for health probes.
     pub fn current(&self) -> Arc<dyn Store> {
         Arc::clone(&self.state().store)
     }
 
-    /// Begins to take notes. Whether anything was written before.
-    pub(super) fn begin(&self, migration: u64) -> bool {
+    /// Starts tracking writes for a migration. Returns whether this node has already written to the store.
+    pub(super) fn start_migration(&self, migration: u64) -> bool {
         let mut state = self.state();
-        state.paused_max = Duration::ZERO;
-        state.notes = Some(Notes {
+        state.longest_pause = Duration::ZERO;
+        state.tracker = Some(WriteTracker {
             migration,
             gate: Gate::Joining,
             gate_since: Instant::now(),
-            written: BTreeSet::new(),
-            doubtful: BTreeSet::new(),
+            dirty_keys: BTreeSet::new(),
+            indeterminate_keys: BTreeSet::new(),
             is_copying: false,
             has_overflowed: false,
-            is_in_use: state.writes > 0 || state.last_write.is_some_and(|at| at.elapsed() < RECENT),
+            is_in_use: state.writes_in_flight > 0
+                || state.last_write.is_some_and(|at| at.elapsed() < RECENT_WRITE_WINDOW),
         });
         state.last_write.is_some()
     }
 
-    /// Sets the gate. Whether it is frozen, and all that was written is copied.
+    /// Sets the gate. Returns `true` if the store is frozen and all written keys have been copied.
     pub(super) fn set_gate(&self, migration: u64, gate: Gate) -> bool {
         let mut state = self.state();
         state.measure_pause();
-        let is_idle = state.writes == 0;
-        let Some(notes) = state.notes(migration) else { return false };
-        if std::mem::replace(&mut notes.gate, gate) != gate {
-            notes.gate_since = Instant::now();
-            notes.written.extend(notes.doubtful.iter().filter(|_| gate == Gate::Frozen).cloned());
+        let is_idle = state.writes_in_flight == 0;
+        let Some(tracker) = state.tracker_for(migration) else { return false };
+        if std::mem::replace(&mut tracker.gate, gate) != gate {
+            tracker.gate_since = Instant::now();
+            tracker
+                .dirty_keys
+                .extend(tracker.indeterminate_keys.iter().filter(|_| gate == Gate::Frozen).cloned());
             self.gate_changed.notify_waiters();
         }
         gate == Gate::Frozen
             && is_idle
-            && notes.written.is_empty()
-            && !notes.is_copying
-            && !notes.has_overflowed
+            && tracker.dirty_keys.is_empty()
+            && !tracker.is_copying
+            && !tracker.has_overflowed
     }
 
-    /// Operations go on, at the new provider if there is one.
-    pub(super) fn end(&self, migration: u64, new: Option<&Arc<dyn Store>>) {
+    /// Finishes a migration and resumes operations, switching to the provider `new` if given.
+    pub(super) fn finish_migration(&self, migration: u64, new: Option<&Arc<dyn Store>>) {
         let mut state = self.state();
-        if state.notes(migration).is_some() {
+        if state.tracker_for(migration).is_some() {
             state.measure_pause();
-            state.notes = None;
+            state.tracker = None;
             if let Some(new) = new {
                 (state.store, state.last_write) = (Arc::clone(new), None);
-                state.moves += 1;
+                state.move_count += 1;
             }
             self.gate_changed.notify_waiters();
         }
     }
 
-    /// These keys are to be copied again.
-    pub(super) fn note(&self, migration: u64, keys: Vec<String>) {
-        if let Some(notes) = self.state().notes(migration) {
-            notes.add(keys, false);
+    /// Marks keys as dirty, so that they are copied again.
+    pub(super) fn mark_dirty(&self, migration: u64, keys: Vec<String>) {
+        if let Some(tracker) = self.state().tracker_for(migration) {
+            tracker.add(keys, false);
         }
     }
 
-    /// The keys to copy next. Those that were taken before are copied, or noted again.
-    pub(super) fn take_noted(&self, migration: u64) -> Result<Vec<String>, String> {
+    /// Takes the dirty keys to copy next. Keys from the previous call must have been copied or marked dirty
+    /// again.
+    pub(super) fn take_dirty_keys(&self, migration: u64) -> Result<Vec<String>, String> {
         let mut state = self.state();
-        let Some(notes) = state.notes(migration) else { return Ok(Vec::new()) };
-        if notes.has_overflowed {
+        let Some(tracker) = state.tracker_for(migration) else { return Ok(Vec::new()) };
+        if tracker.has_overflowed {
             return Err("keys are written faster than they are copied".to_owned());
         }
-        notes.is_copying = !notes.written.is_empty();
-        Ok(std::mem::take(&mut notes.written).into_iter().collect())
+        tracker.is_copying = !tracker.dirty_keys.is_empty();
+        Ok(std::mem::take(&mut tracker.dirty_keys).into_iter().collect())
     }
 
     pub(super) fn reconnect(&self, store: Arc<dyn Store>) {
         self.state().store = store;
     }
 
-    /// Whether guests have used the store since shortly before this node heard of its migration.
+    /// Returns whether guests have used the store since shortly before this node learned of the migration.
     pub(super) fn is_in_use(&self) -> bool {
-        self.state().notes.as_ref().is_some_and(|notes| notes.is_in_use)
+        self.state().tracker.as_ref().is_some_and(|tracker| tracker.is_in_use)
     }
 
-    pub(super) fn is_at(&self, store: &Arc<dyn Store>) -> bool {
+    pub(super) fn uses_store(&self, store: &Arc<dyn Store>) -> bool {
         Arc::ptr_eq(&self.state().store, store)
     }
 
-    /// The longest time for which the last migration held operations back.
-    pub(super) fn paused_max(&self) -> Duration {
-        self.state().paused_max
+    /// Returns the longest time for which the most recent migration paused operations.
+    pub(super) fn longest_pause(&self) -> Duration {
+        self.state().longest_pause
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The provider and the moves so far, once `passes` says so; none after the deadline.
-    async fn store_when(
+    /// Waits until `is_ready` returns `true`, then returns the current store and move count. Returns `None`
+    /// if the deadline passes first.
+    async fn wait_for_store(
         self: &Arc<Self>,
         deadline: Instant,
-        passes: fn(&mut State) -> bool,
+        is_ready: fn(&mut State) -> bool,
     ) -> Option<(Arc<dyn Store>, u64)> {
-        let look = move |switch: &Self| {
+        let try_get_store = move |switch: &Self| {
             let mut state = switch.state();
-            state.notes.iter_mut().for_each(|notes| notes.is_in_use = true);
-            passes(&mut state).then(|| (Arc::clone(&state.store), state.moves))
+            state.tracker.iter_mut().for_each(|tracker| tracker.is_in_use = true);
+            is_ready(&mut state).then(|| (Arc::clone(&state.store), state.move_count))
         };
-        if let Some(store) = look(self) {
+        if let Some(store) = try_get_store(self) {
             return Some(store);
         }
         let switch = Arc::clone(self);
         let wait = async move {
             loop {
                 let changed = switch.gate_changed.notified();
-                if let Some(store) = look(&switch) {
+                if let Some(store) = try_get_store(&switch) {
                     return Some(store);
                 }
                 timeout_at(deadline.into(), changed).await.ok()?;
             }
         };
-        entered(&self.runtime, wait).await
+        in_runtime(&self.runtime, wait).await
     }
 }
 
-/// A write under way. Its keys are noted when it ends, also where its guest no longer waits for it.
-struct Write {
+/// Guard for a write in progress. Marks the keys as dirty when dropped, even if the guest has stopped
+/// waiting.
+struct WriteGuard {
     switch: Arc<Switch>,
     keys: Vec<String>,
-    is_doubtful: bool,
+    is_indeterminate: bool,
 }
 
-impl Drop for Write {
+impl Drop for WriteGuard {
     fn drop(&mut self) {
         let mut state = self.switch.state();
-        state.writes -= 1;
+        state.writes_in_flight -= 1;
         state.last_write = Some(Instant::now());
-        if let Some(notes) = &mut state.notes {
-            notes.add(std::mem::take(&mut self.keys), self.is_doubtful);
+        if let Some(tracker) = &mut state.tracker {
+            tracker.add(std::mem::take(&mut self.keys), self.is_indeterminate);
         }
     }
 }
 
-struct Opened {
+struct SwitchedStore {
     switch: Arc<Switch>,
-    /// Where its last list of keys began: cursors mean nothing to another provider.
-    listed: Arc<Mutex<Option<Arc<dyn Store>>>>,
+    /// The store on which the most recent key listing started. Cursors are not valid at another provider.
+    listing_store: Arc<Mutex<Option<Arc<dyn Store>>>>,
 }
 
-impl Opened {
+impl SwitchedStore {
     fn read<T: 'static>(
         &self,
-        within: Duration,
+        timeout: Duration,
         read: impl FnOnce(Arc<dyn Store>, Duration) -> Later<T> + Send + 'static,
     ) -> Later<T> {
-        let (switch, deadline) = (Arc::clone(&self.switch), Instant::now() + within);
+        let (switch, deadline) = (Arc::clone(&self.switch), Instant::now() + timeout);
         Box::pin(async move {
-            let (store, _) =
-                switch.store_when(deadline, |state| state.gate() == Gate::Old).await.ok_or(UNAVAILABLE)?;
+            let (store, _) = switch
+                .wait_for_store(deadline, |state| state.gate() == Gate::Old)
+                .await
+                .ok_or(UNAVAILABLE)?;
             read(store, deadline - Instant::now()).await
         })
     }
@@ -253,53 +272,59 @@ impl Opened {
     fn write<T: Send + 'static>(
         &self,
         keys: Vec<String>,
-        within: Duration,
+        timeout: Duration,
         write: impl FnOnce(&dyn Store, Duration) -> Later<T> + Send + 'static,
     ) -> Later<T> {
-        let (switch, deadline) = (Arc::clone(&self.switch), Instant::now() + within);
+        let (switch, deadline) = (Arc::clone(&self.switch), Instant::now() + timeout);
         Box::pin(async move {
             if keys.iter().any(|key| key.starts_with(LEDGER_PREFIX)) {
-                return Err(format!("keys that begin with {LEDGER_PREFIX} are reserved"));
+                return Err(format!("keys that start with {LEDGER_PREFIX} are reserved"));
             }
             let admit = |state: &mut State| {
                 let is_open = state.gate() == Gate::Old;
-                state.writes += usize::from(is_open);
+                state.writes_in_flight += usize::from(is_open);
                 is_open
             };
-            let (store, moves) = switch.store_when(deadline, admit).await.ok_or(UNAVAILABLE)?;
-            let mut under_way = Write { switch, keys, is_doubtful: true };
+            let (store, moves) = switch.wait_for_store(deadline, admit).await.ok_or(UNAVAILABLE)?;
+            let mut guard = WriteGuard { switch, keys, is_indeterminate: true };
             let outcome = write(&*store, deadline - Instant::now()).await?;
-            under_way.is_doubtful = false;
-            let now = under_way.switch.store_when(deadline, |state| state.gate() != Gate::Joining).await;
-            now.filter(|(_, now)| *now == moves).map(|_| outcome).ok_or_else(|| UNKNOWN.to_owned())
+            guard.is_indeterminate = false;
+            let now = guard.switch.wait_for_store(deadline, |state| state.gate() != Gate::Joining).await;
+            now.filter(|(_, now)| *now == moves)
+                .map(|_| outcome)
+                .ok_or_else(|| INDETERMINATE_WRITE.to_owned())
         })
     }
 }
 
-impl Store for Opened {
-    fn get(&self, keys: Vec<String>, within: Duration) -> Later<Vec<Option<Vec<u8>>>> {
-        self.read(within, |store, within| store.get(keys, within))
+impl Store for SwitchedStore {
+    fn get(&self, keys: Vec<String>, timeout: Duration) -> Later<Vec<Option<Vec<u8>>>> {
+        self.read(timeout, |store, timeout| store.get(keys, timeout))
     }
 
-    fn set(&self, changes: Vec<(String, Option<Vec<u8>>)>, within: Duration) -> Later<()> {
+    fn set(&self, changes: Vec<(String, Option<Vec<u8>>)>, timeout: Duration) -> Later<()> {
         let keys = changes.iter().map(|(key, _)| key.clone()).collect();
-        self.write(keys, within, |store, within| store.set(changes, within))
+        self.write(keys, timeout, |store, timeout| store.set(changes, timeout))
     }
 
-    fn add(&self, key: String, delta: i64, within: Duration) -> Later<i64> {
-        self.write(vec![key.clone()], within, move |store, within| store.add(key, delta, within))
+    fn add(&self, key: String, delta: i64, timeout: Duration) -> Later<i64> {
+        self.write(vec![key.clone()], timeout, move |store, timeout| store.add(key, delta, timeout))
     }
 
-    fn swap(&self, key: String, was: Option<Vec<u8>>, value: Vec<u8>, within: Duration) -> Later<bool> {
-        self.write(vec![key.clone()], within, |store, within| store.swap(key, was, value, within))
+    fn swap(&self, key: String, expected: Option<Vec<u8>>, value: Vec<u8>, timeout: Duration) -> Later<bool> {
+        self.write(vec![key.clone()], timeout, |store, timeout| store.swap(key, expected, value, timeout))
     }
 
-    fn keys(&self, from: Option<u64>, within: Duration) -> Later<KeyPage> {
-        let listed = Arc::clone(&self.listed);
-        self.read(within, move |store, within| {
-            let mut listed = listed.lock().unwrap_or_else(PoisonError::into_inner);
-            listed.take_if(|_| from.is_none());
-            listed.get_or_insert(store).keys(from, within).map(|page| page.map(without_ledgers)).boxed()
+    fn keys(&self, from: Option<u64>, timeout: Duration) -> Later<KeyPage> {
+        let listing_store = Arc::clone(&self.listing_store);
+        self.read(timeout, move |store, timeout| {
+            let mut listing_store = listing_store.lock().unwrap_or_else(PoisonError::into_inner);
+            listing_store.take_if(|_| from.is_none());
+            listing_store
+                .get_or_insert(store)
+                .keys(from, timeout)
+                .map(|page| page.map(without_ledgers))
+                .boxed()
         })
     }
 }

@@ -1,7 +1,8 @@
-//! Several nodes move a store while they count in it, over connections whose operations overtake one another.
+//! Tests in which several nodes migrate a store while incrementing counters in it, over connections that
+//! reorder operations.
 
 use super::*;
-use crate::stores::memory::{Memory, Total};
+use crate::stores::memory::{MemoryBudget, MemoryStore};
 use futures::FutureExt;
 use futures::future::{join_all, ready};
 use orbweave_core::migration::Phase;
@@ -13,51 +14,55 @@ use tokio::time::sleep;
 
 const NODES: u8 = 3;
 const COUNTERS: u64 = 40;
-const SOON: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
-struct Dice(AtomicU64);
+struct SeededRng(AtomicU64);
 
-impl Dice {
+impl SeededRng {
     fn below(&self, bound: u64) -> u64 {
         let [a, b, ..] = Hash::of(&self.0.fetch_add(1, SeqCst).to_le_bytes()).0;
         u64::from(u16::from_le_bytes([a, b])) % bound
     }
 }
 
-struct Slow(Arc<Memory>, Arc<Dice>);
+struct DelayedStore(Arc<MemoryStore>, Arc<SeededRng>);
 
-impl Slow {
-    fn delay<T: Send + 'static>(&self, act: impl FnOnce(&Memory) -> Later<T> + Send + 'static) -> Later<T> {
+impl DelayedStore {
+    fn delay<T: Send + 'static>(
+        &self,
+        operation: impl FnOnce(&MemoryStore) -> Later<T> + Send + 'static,
+    ) -> Later<T> {
         let store = Arc::clone(&self.0);
-        let [there, back] = [(); 2].map(|()| self.1.below(if self.1.below(8) == 0 { 80 } else { 3 }));
+        let [request_delay_ms, response_delay_ms] =
+            [(); 2].map(|()| self.1.below(if self.1.below(8) == 0 { 80 } else { 3 }));
         Box::pin(async move {
-            sleep(Duration::from_millis(there)).await;
-            let outcome = act(&store).await;
-            sleep(Duration::from_millis(back)).await;
+            sleep(Duration::from_millis(request_delay_ms)).await;
+            let outcome = operation(&store).await;
+            sleep(Duration::from_millis(response_delay_ms)).await;
             outcome
         })
     }
 }
 
-impl Store for Slow {
+impl Store for DelayedStore {
     fn get(&self, keys: Vec<String>, _: Duration) -> Later<Vec<Option<Vec<u8>>>> {
-        self.delay(|store| store.get(keys, SOON))
+        self.delay(|store| store.get(keys, TIMEOUT))
     }
 
     fn set(&self, changes: Vec<(String, Option<Vec<u8>>)>, _: Duration) -> Later<()> {
-        self.delay(|store| store.set(changes, SOON))
+        self.delay(|store| store.set(changes, TIMEOUT))
     }
 
     fn add(&self, key: String, delta: i64, _: Duration) -> Later<i64> {
-        self.delay(move |store| store.add(key, delta, SOON))
+        self.delay(move |store| store.add(key, delta, TIMEOUT))
     }
 
     fn swap(&self, key: String, was: Option<Vec<u8>>, value: Vec<u8>, _: Duration) -> Later<bool> {
-        self.delay(|store| store.swap(key, was, value, SOON))
+        self.delay(|store| store.swap(key, was, value, TIMEOUT))
     }
 
     fn keys(&self, from: Option<u64>, _: Duration) -> Later<KeyPage> {
-        self.delay(move |store| store.keys(from, SOON))
+        self.delay(move |store| store.keys(from, TIMEOUT))
     }
 }
 
@@ -75,72 +80,81 @@ impl Peers for Node {
     }
 }
 
-struct World {
-    old: Arc<Memory>,
-    new: Arc<Memory>,
-    dice: Arc<Dice>,
+struct Fixture {
+    old: Arc<MemoryStore>,
+    new: Arc<MemoryStore>,
+    rng: Arc<SeededRng>,
     migration: Migration,
 }
 
-impl World {
-    /// The new provider has a key that the old one lacks.
+impl Fixture {
+    /// Creates two providers. The new one starts with a key that the old one lacks.
     async fn new(seed: u64) -> Self {
-        let [old, new] = [(); 2].map(|()| Arc::new(Memory::new(&Arc::new(Total::new(1 << 20, None)))));
-        old.add("untouched".into(), 7, SOON).await.unwrap();
-        new.add("stale".into(), 1, SOON).await.unwrap();
+        let [old, new] =
+            [(); 2].map(|()| Arc::new(MemoryStore::new(&Arc::new(MemoryBudget::new(1 << 20, None)))));
+        old.add("untouched".into(), 7, TIMEOUT).await.unwrap();
+        new.add("stale".into(), 1, TIMEOUT).await.unwrap();
         let (mut to, stage) = (StoreUse::default(), MigrationStage::Copy);
         to.url = Some("new".into());
         let migration = Migration { id: 1, store: "s".into(), to, copies: true, overwrites: true, stage };
-        Self { old, new, dice: Arc::new(Dice(AtomicU64::new(seed << 32))), migration }
+        Self { old, new, rng: Arc::new(SeededRng(AtomicU64::new(seed << 32))), migration }
     }
 
-    fn follow(&self, before: Option<Binding>, node: Node, migration: Option<&Migration>) -> Binding {
+    fn update_binding(
+        &self,
+        previous: Option<Binding>,
+        node: Node,
+        migration: Option<&Migration>,
+    ) -> Binding {
         let open = |_: &str, provider: &StoreUse| {
             let store = if provider.url.is_some() { &self.new } else { &self.old };
-            Some(Arc::new(Slow(Arc::clone(store), Arc::clone(&self.dice))) as Arc<dyn Store>)
+            Some(Arc::new(DelayedStore(Arc::clone(store), Arc::clone(&self.rng))) as Arc<dyn Store>)
         };
         let peers: Arc<dyn Peers> = Arc::new(node);
-        Binding::follow(before, ("s", &StoreUse::default()), migration, (&open, "shop", Some(&peers)))
+        Binding::update(previous, ("s", &StoreUse::default()), migration, (&open, "shop", Some(&peers)))
             .unwrap()
     }
 
-    /// Counts until a while after the end. It hears of the migration during a write, and may be restarted.
-    async fn node(&self, number: u8, restarts_after: Option<u64>) -> (i64, Report) {
-        let mut binding = self.follow(None, Node(number, 0), None);
-        let (hears_after, mut count, mut after_end) = (self.dice.below(10), 0, 0);
+    /// Simulates a node that increments counters until shortly after the migration ends. The node learns of
+    /// the migration during a write, and optionally restarts.
+    async fn run_node(&self, number: u8, restarts_after: Option<u64>) -> (i64, Report) {
+        let mut binding = self.update_binding(None, Node(number, 0), None);
+        let (notified_after, mut count, mut after_end) = (self.rng.below(10), 0, 0);
         while after_end < 5 {
             let write =
-                tokio::spawn(binding.switch.open().add(self.dice.below(COUNTERS).to_string(), 1, SOON));
+                tokio::spawn(binding.switch.open().add(self.rng.below(COUNTERS).to_string(), 1, TIMEOUT));
             tokio::task::yield_now().await;
-            if count == hears_after {
-                binding = self.follow(Some(binding), Node(number, 0), Some(&self.migration));
+            if count == notified_after {
+                binding = self.update_binding(Some(binding), Node(number, 0), Some(&self.migration));
             }
             write.await.unwrap().unwrap();
             count += 1;
             if Some(count) == restarts_after {
-                binding = self.follow(None, Node(number, 1), Some(&self.migration));
+                binding = self.update_binding(None, Node(number, 1), Some(&self.migration));
             }
             after_end +=
                 u8::from(binding.report().and_then(|report| report.phase).is_some_and(Phase::is_final));
         }
-        // It leaves its receipt last.
+        // The node's last step is to write the final ledger to the new provider.
         while !binding.report().unwrap().is_checked {
             sleep(Duration::from_millis(5)).await;
         }
         (count as i64, binding.report().unwrap())
     }
 
-    /// All agree on the end, and the provider that holds has every count, and nothing else.
+    /// Runs all nodes. Asserts that they agree on the outcome, and that the authoritative provider has every
+    /// increment and nothing else.
     async fn run(&self, restarts_after: Option<u64>) -> Report {
-        let ends = join_all((0..NODES).map(|n| self.node(n, restarts_after.filter(|_| n == 0)))).await;
-        let report = ends[0].1.clone();
-        assert!(ends.iter().all(|(_, other)| other.phase == report.phase), "{ends:?}");
-        let holds = if report.phase == Some(Phase::Moved) { &self.new } else { &self.old };
-        let (store, mut sum) = (Switch::new(Arc::clone(holds) as _).open(), 0);
-        for key in store.keys(None, SOON).await.unwrap().0 {
-            sum += store.add(key, 0, SOON).await.unwrap();
+        let outcomes =
+            join_all((0..NODES).map(|n| self.run_node(n, restarts_after.filter(|_| n == 0)))).await;
+        let report = outcomes[0].1.clone();
+        assert!(outcomes.iter().all(|(_, other)| other.phase == report.phase), "{outcomes:?}");
+        let authoritative = if report.phase == Some(Phase::Moved) { &self.new } else { &self.old };
+        let (store, mut sum) = (Switch::new(Arc::clone(authoritative) as _).open(), 0);
+        for key in store.keys(None, TIMEOUT).await.unwrap().0 {
+            sum += store.add(key, 0, TIMEOUT).await.unwrap();
         }
-        assert_eq!(sum, 7 + ends.iter().map(|(count, _)| count).sum::<i64>(), "{ends:?}");
+        assert_eq!(sum, 7 + outcomes.iter().map(|(count, _)| count).sum::<i64>(), "{outcomes:?}");
         report
     }
 }
@@ -148,25 +162,28 @@ impl World {
 #[tokio::test]
 async fn no_write_fails_or_is_lost_while_a_store_moves_and_nodes_restart() {
     let run = |seed: u64| async move {
-        World::new(seed).await.run(seed.is_multiple_of(2).then_some(10 + seed)).await.phase
+        Fixture::new(seed).await.run(seed.is_multiple_of(2).then_some(10 + seed)).await.phase
     };
-    let ends = join_all((0..100).map(run)).await;
-    assert!(ends.contains(&Some(Phase::Moved)) && ends.contains(&Some(Phase::Cancelled)), "{ends:?}");
+    let outcomes = join_all((0..100).map(run)).await;
+    assert!(
+        outcomes.contains(&Some(Phase::Moved)) && outcomes.contains(&Some(Phase::Cancelled)),
+        "{outcomes:?}"
+    );
 }
 
 #[tokio::test]
-async fn a_store_stays_where_it_is_if_the_new_provider_cannot_take_it() {
-    let mut worlds = join_all((0..4).map(World::new)).await;
-    worlds[0].migration.overwrites = false;
-    worlds[1].new = Arc::clone(&worlds[1].old);
-    worlds[2].new = Arc::new(Memory::new(&Arc::new(Total::new(600, None))));
-    worlds[3].migration.stage = MigrationStage::Cancel;
-    let reports = join_all(worlds.iter().map(|world| world.run(None))).await;
-    for (report, why) in
+async fn migration_is_cancelled_if_the_new_provider_is_unusable() {
+    let mut fixtures = join_all((0..4).map(Fixture::new)).await;
+    fixtures[0].migration.overwrites = false;
+    fixtures[1].new = Arc::clone(&fixtures[1].old);
+    fixtures[2].new = Arc::new(MemoryStore::new(&Arc::new(MemoryBudget::new(600, None))));
+    fixtures[3].migration.stage = MigrationStage::Cancel;
+    let reports = join_all(fixtures.iter().map(|fixture| fixture.run(None))).await;
+    for (report, expected) in
         reports.into_iter().zip(["--overwrite", "the same store", "cannot write", "an operator"])
     {
         assert!(
-            report.phase == Some(Phase::Cancelled) && report.why.as_ref().unwrap().contains(why),
+            report.phase == Some(Phase::Cancelled) && report.why.as_ref().unwrap().contains(expected),
             "{report:?}"
         );
     }
@@ -174,9 +191,9 @@ async fn a_store_stays_where_it_is_if_the_new_provider_cannot_take_it() {
 
 #[tokio::test]
 async fn a_node_that_starts_after_the_old_provider_was_wiped_finds_the_new_one() {
-    let mut world = World::new(0).await;
-    assert_eq!(world.run(None).await.phase, Some(Phase::Moved));
-    world.old = Arc::new(Memory::new(&Arc::new(Total::new(1 << 20, None))));
-    let binding = world.follow(None, Node(NODES, 0), Some(&world.migration));
-    assert_eq!(binding.switch.open().add("untouched".into(), 1, SOON).await, Ok(8));
+    let mut fixture = Fixture::new(0).await;
+    assert_eq!(fixture.run(None).await.phase, Some(Phase::Moved));
+    fixture.old = Arc::new(MemoryStore::new(&Arc::new(MemoryBudget::new(1 << 20, None))));
+    let binding = fixture.update_binding(None, Node(NODES, 0), Some(&fixture.migration));
+    assert_eq!(binding.switch.open().add("untouched".into(), 1, TIMEOUT).await, Ok(8));
 }

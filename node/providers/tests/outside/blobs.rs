@@ -1,7 +1,7 @@
-//! Containers of objects: in a folder, and on an S3 server that `components/toolchains/build` installs. Without the
-//! server its tests say so and are skipped.
+//! Tests of object containers in a directory and on an S3 server. `components/toolchains/build` installs the
+//! server; without it, the S3 tests print a message and are skipped.
 
-use crate::container::{ALL, chunks, get, is_a_container, names, put};
+use crate::container::{FULL_RANGE, assert_container_conformance, chunks, get, names, put};
 use crate::names::{LOOPBACK, node_with};
 use orbweave_model::uses::{ContainerUse, Uses};
 use orbweave_wasm::{Container, Providers};
@@ -11,11 +11,11 @@ use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// A server with one bucket and one login. It ends with the test.
+/// An S3 server with one bucket and one login. Killed when dropped.
 pub struct S3 {
     process: Child,
     pub port: u16,
-    /// Temporary keys, as `aws sts assume-role` prints them.
+    /// Temporary credentials, in the output format of `aws sts assume-role`.
     pub session: String,
     secrets: tempfile::TempDir,
 }
@@ -29,19 +29,19 @@ impl Drop for S3 {
 
 impl S3 {
     pub fn start() -> Option<Self> {
-        let Some(folder) = std::env::var_os("ORBWEAVE_TOOLCHAINS").map(PathBuf::from) else {
+        let Some(dir) = std::env::var_os("ORBWEAVE_TOOLCHAINS").map(PathBuf::from) else {
             orbweave_golden::skip(
                 "an S3 server; run `components/toolchains/build DIR`, and set ORBWEAVE_TOOLCHAINS=DIR",
             );
             return None;
         };
-        let mut server = Command::new(folder.join("s3-server"));
+        let mut server = Command::new(dir.join("s3-server"));
         let mut process =
             server.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
         let mut line = String::new();
         BufReader::new(process.stdout.take().unwrap()).read_line(&mut line).unwrap();
-        let about: serde_json::Value = serde_json::from_str(&line).unwrap();
-        let text = |field: &str| about[field].to_string().trim_matches('"').to_owned();
+        let server_info: serde_json::Value = serde_json::from_str(&line).unwrap();
+        let text = |field: &str| server_info[field].to_string().trim_matches('"').to_owned();
         let port = text("port").parse().unwrap();
         let secrets = tempfile::tempdir().unwrap();
         let login = format!("http://{}:{}@s3.test:{port}\nfor: shop\n", text("key"), text("secret"));
@@ -49,7 +49,7 @@ impl S3 {
         Some(Self { process, port, session: text("session"), secrets })
     }
 
-    /// What a manifest says of it, and what a node grants then.
+    /// Returns the providers that a node grants to a workload whose manifest uses this server's bucket.
     pub fn grant(&self, allowed: &[&str], workload: &str) -> Providers {
         let (node, _) = node_with(&[("s3.test", "127.0.0.1")], allowed, |options| {
             options.secrets = self.secrets.path().to_owned();
@@ -57,7 +57,7 @@ impl S3 {
         let mut bucket = ContainerUse::default();
         bucket.s3 = Some(format!("http://s3.test:{}/photos", self.port));
         bucket.secret = Some("s3-key".to_owned());
-        node.grant(workload, &uses(bucket))
+        node.grant(workload, &uses_with_container(bucket))
     }
 }
 
@@ -65,21 +65,22 @@ fn write_login(secrets: &Path, text: &str) {
     crate::process::write_private(&secrets.join("s3-key"), text);
 }
 
-/// One container, `images`.
-fn uses(container: ContainerUse) -> Uses {
+/// Returns a `Uses` with a single container named `images`.
+fn uses_with_container(container: ContainerUse) -> Uses {
     let mut uses = Uses::default();
     uses.containers.insert("images".to_owned(), container);
     uses
 }
 
-/// The same in a folder that the node has as `photos`, or does not have.
-pub fn in_folder(path: Option<&Path>) -> Providers {
+/// Returns providers whose `images` container is in the node's `photos` directory. If `path` is `None`, the
+/// node has no such directory.
+pub fn directory_providers(path: Option<&Path>) -> Providers {
     let (node, _) = node_with(&[], &[], |options| {
         options.folders = path.into_iter().map(|path| ("photos".to_owned(), path.to_owned())).collect();
     });
-    let mut folder = ContainerUse::default();
-    folder.folder = Some("photos".to_owned());
-    node.grant("shop", &uses(folder))
+    let mut container = ContainerUse::default();
+    container.folder = Some("photos".to_owned());
+    node.grant("shop", &uses_with_container(container))
 }
 
 fn images(providers: &Providers) -> Arc<dyn Container> {
@@ -87,34 +88,34 @@ fn images(providers: &Providers) -> Arc<dyn Container> {
 }
 
 #[tokio::test]
-async fn objects_are_files_of_a_folder_and_none_is_outside_of_it() {
+async fn objects_are_stored_as_files_and_cannot_escape_the_directory() {
     let dir = tempfile::tempdir().unwrap();
     let (inside, outside) = (dir.path().join("photos"), dir.path().join("outside"));
     std::fs::create_dir_all(inside.join("old")).unwrap();
     std::fs::create_dir(&outside).unwrap();
     std::fs::write(outside.join("key"), "secret").unwrap();
-    // What a node left that was killed.
+    // A temporary file left behind by a killed node.
     std::fs::write(inside.join(".orbweave-1-2-3"), "half").unwrap();
-    let container = images(&in_folder(Some(&inside)));
-    is_a_container(&container).await;
+    let container = images(&directory_providers(Some(&inside)));
+    assert_container_conformance(&container).await;
     let files =
         |path: &Path| std::fs::read_dir(path).unwrap().map(|e| e.unwrap().file_name()).collect::<Vec<_>>();
-    let mut left = files(&inside);
-    left.sort();
-    assert_eq!(left, ["empty", "old"], "and no folder that objects made");
+    let mut remaining = files(&inside);
+    remaining.sort();
+    assert_eq!(remaining, ["empty", "old"], "directories created for objects are removed");
 
     std::fs::write(inside.join("old/photo.jpg"), "by somebody else").unwrap();
-    assert_eq!(get(&container, "old/photo.jpg", ALL).await.unwrap(), b"by somebody else");
+    assert_eq!(get(&container, "old/photo.jpg", FULL_RANGE).await.unwrap(), b"by somebody else");
     for name in ["../outside/key", "..", "/etc/passwd", ".", "a/../../outside/key"] {
-        assert_eq!(get(&container, name, ALL).await, None, "{name}");
+        assert_eq!(get(&container, name, FULL_RANGE).await, None, "{name}");
         put(&container, name, "mine").await;
-        assert_eq!(get(&container, name, ALL).await.unwrap(), b"mine", "{name}");
+        assert_eq!(get(&container, name, FULL_RANGE).await.unwrap(), b"mine", "{name}");
         container.delete(vec![name.to_owned()]).await.unwrap();
     }
     std::os::unix::fs::symlink(&outside, inside.join("link")).unwrap();
     std::os::unix::fs::symlink(outside.join("key"), inside.join("key")).unwrap();
-    assert_eq!(get(&container, "link/key", ALL).await, None);
-    assert_eq!(get(&container, "key", ALL).await, None);
+    assert_eq!(get(&container, "link/key", FULL_RANGE).await, None);
+    assert_eq!(get(&container, "key", FULL_RANGE).await, None);
     assert!(container.put("link/new".into(), chunks(&[b"x"])).await.is_err());
     container.delete(vec!["link/key".into()]).await.unwrap();
     assert_eq!(names(&container).await, ["empty", "old/photo.jpg"]);
@@ -127,19 +128,23 @@ async fn objects_are_files_of_a_folder_and_none_is_outside_of_it() {
         let error = container.put(name.into(), chunks(&[b"x"])).await.unwrap_err();
         assert!(error.contains("as a folder"), "{error}");
     }
-    let none = images(&in_folder(None)).info("a".into()).await.unwrap_err();
+    let none = images(&directory_providers(None)).info("a".into()).await.unwrap_err();
     assert!(none.contains("--allow-folder photos=PATH"), "{none}");
-    let gone = images(&in_folder(Some(&dir.path().join("gone")))).info("a".into()).await.unwrap_err();
+    let gone =
+        images(&directory_providers(Some(&dir.path().join("gone")))).info("a".into()).await.unwrap_err();
     assert!(gone.contains("its folder cannot be opened"), "{gone}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn objects_are_kept_in_a_bucket_by_whoever_has_its_login() {
+async fn bucket_stores_objects_only_for_workloads_with_its_login() {
     let Some(s3) = S3::start() else { return };
-    is_a_container(&images(&s3.grant(&[LOOPBACK], "shop"))).await;
+    assert_container_conformance(&images(&s3.grant(&[LOOPBACK], "shop"))).await;
     let refused = async |providers: &Providers| images(providers).info("a".into()).await.unwrap_err();
-    let stranger = refused(&s3.grant(&[LOOPBACK], "stranger")).await;
-    assert_eq!(stranger, "the secret s3-key cannot be used on this node", "a guest hears no more");
+    let unauthorized = refused(&s3.grant(&[LOOPBACK], "stranger")).await;
+    assert_eq!(
+        unauthorized, "the secret s3-key cannot be used on this node",
+        "the error must reveal no details to the guest"
+    );
     let private = refused(&s3.grant(&[], "shop")).await;
     assert!(private.contains("--allow-network"), "{private}");
     let unnamed = images(&s3.grant(&[LOOPBACK], "shop")).put("a//b".into(), chunks(&[])).await.unwrap_err();
@@ -151,13 +156,13 @@ async fn objects_are_kept_in_a_bucket_by_whoever_has_its_login() {
 }
 
 #[tokio::test]
-async fn a_bucket_that_cannot_be_reached_is_an_error_soon() {
+async fn unreachable_bucket_fails_quickly() {
     let port = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
     let (node, _) = node_with(&[("s3.test", "127.0.0.1")], &[LOOPBACK], |_| {});
     let mut bucket = ContainerUse::default();
     bucket.s3 = Some(format!("http://s3.test:{port}/photos"));
-    let begun = Instant::now();
-    let error = images(&node.grant("shop", &uses(bucket))).info("a".into()).await.unwrap_err();
+    let started = Instant::now();
+    let error = images(&node.grant("shop", &uses_with_container(bucket))).info("a".into()).await.unwrap_err();
     assert!(error.contains("cannot be reached"), "{error}");
-    assert!(begun.elapsed() < Duration::from_secs(5), "{:?}", begun.elapsed());
+    assert!(started.elapsed() < Duration::from_secs(5), "{:?}", started.elapsed());
 }

@@ -1,8 +1,8 @@
-//! Buckets as they are found in production: shared with other programs, behind other kinds of address.
+//! Tests of production bucket setups: buckets shared with other programs, and different addressing styles.
 
 use crate::blobs::S3;
-use crate::container::{ALL, get, is_a_container, names, put};
-use crate::process::{Process, TestNode, free_port, until};
+use crate::container::{FULL_RANGE, assert_container_conformance, get, names, put};
+use crate::process::{Process, TestNode, free_port, wait_until};
 use object_store::aws::{AwsAuthorizer, AwsCredential};
 use object_store::client::{HttpRequest, HttpRequestBody};
 use orbweave_golden::require_program;
@@ -17,7 +17,7 @@ fn open(node: &TestNode, url: &str, secret: Option<String>) -> Arc<dyn Container
     node.providers.grant("shop", &uses).containers.unwrap().open("images").unwrap()
 }
 
-/// SeaweedFS, with the login `key` and `sec/ret`.
+/// Starts SeaweedFS with the access key `key` and the secret `sec/ret`.
 async fn seaweedfs() -> Process {
     let port = free_port();
     let mut line =
@@ -41,7 +41,7 @@ async fn seaweedfs() -> Process {
     Process::start(&format!("{line} -s3.port={port}"), config, port).await
 }
 
-/// An empty PUT, as by another program.
+/// Sends an empty PUT directly to the server, as another program would. Returns whether it succeeded.
 async fn put_raw(server: &Process, path: &str) -> bool {
     let mut request = HttpRequest::new(HttpRequestBody::empty());
     *request.method_mut() = http::Method::PUT;
@@ -59,45 +59,47 @@ async fn a_real_server_is_reached_by_path_or_by_host_and_below_a_prefix() {
         return;
     }
     let (server, node) = (seaweedfs().await, TestNode::new());
-    until("a bucket", async || put_raw(&server, "/photos").await).await;
+    wait_until("a bucket", async || put_raw(&server, "/photos").await).await;
     let at = |host: &str, path: &str| {
         let host = format!("{host}:{}", server.port);
         open(&node, &format!("http://{host}{path}"), node.login(&format!("http://key:sec%2Fret@{host}"), ""))
     };
-    is_a_container(&at("photos.s3.test", "//all kinds")).await;
+    assert_container_conformance(&at("photos.s3.test", "//all kinds")).await;
     assert!(put_raw(&server, "/photos/small/folder/").await);
     let small = at("s3.test", "/photos/small");
     put(&small, "a+b c&ü", "one").await;
     assert_eq!(names(&small).await, ["a+b c&ü"]);
-    assert_eq!(get(&at("photos.s3.test", ""), "small/a+b c&ü", ALL).await.unwrap(), b"one");
+    assert_eq!(get(&at("photos.s3.test", ""), "small/a+b c&ü", FULL_RANGE).await.unwrap(), b"one");
 
     let mistyped = at("s3.test", "/fotos");
     let error = mistyped.info("a".into()).await.unwrap_err();
     assert!(error.contains("has no bucket") && error.contains("/fotos"), "{error}");
     assert_eq!(node.providers.outages().pop().map(|outage| outage.reason), Some(error));
     assert!(put_raw(&server, "/fotos").await);
-    until("the probe to succeed", async || {
+    wait_until("the probe to succeed", async || {
         node.providers.probe_outages().await;
         node.providers.outages().is_empty()
     })
     .await;
 }
 
-/// SeaweedFS normalises such keys, and issues no session tokens by itself.
+/// Uses the test S3 server, because SeaweedFS normalises unusual keys and does not issue session tokens
+/// itself.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_session_token_is_sent_and_odd_keys_do_not_break_a_list() {
     let Some(s3) = S3::start() else { return };
     let (node, origin) = (TestNode::new(), format!("http://s3.test:{}", s3.port));
     let shared = open(&node, &format!("{origin}/shared"), node.login(&origin, &s3.session));
     assert_eq!(names(&shared).await, [" spaced ", "folder/file", "plus+percent%41"]);
-    assert_eq!(get(&shared, "plus+percent%41", ALL).await.unwrap(), b"other");
+    assert_eq!(get(&shared, "plus+percent%41", FULL_RANGE).await.unwrap(), b"other");
     node.login(&origin, &s3.session.replace("SessionToken", "Unused"));
     assert!(shared.info("folder/file".into()).await.unwrap_err().contains("see its login"));
 }
 
 #[tokio::test]
 async fn an_object_is_deleted_without_the_batch_call() {
-    // This server responds to every request with 200, and with text that is no result of a batch.
+    // This server responds to every request with status 200 and a body that is not a valid batch delete
+    // result.
     let server = crate::server::Server::start().await;
     let bucket = open(&TestNode::new(), &format!("http://s3.test:{}/photos", server.port), None);
     assert_eq!(bucket.delete(vec!["a".into()]).await, Ok(()));

@@ -1,11 +1,11 @@
-//! Real components, of all versions in use.
+//! Tests with real components, for every supported interface version.
 
-use crate::blobs::{S3, in_folder};
+use crate::blobs::{S3, directory_providers};
 use crate::names::{LOOPBACK, http, node, tcp};
 use crate::nats::Nats;
 use crate::redis::{Redis, sessions};
 use crate::server::Server;
-use crate::support::{Bench, LIMITS, SECOND, bench, built, guest, lines, verified};
+use crate::support::{Bench, LIMITS, SECOND, bench, built_guest, capture_log, guest, verified};
 use bytes::Bytes;
 use http::Request;
 use http_body_util::{BodyExt, Empty};
@@ -19,50 +19,50 @@ type Lines = Arc<Mutex<Vec<LogLine>>>;
 
 async fn start(bench: &Bench, component: &Component, providers: Providers) -> (Service, Lines) {
     let loaded = bench.runtime.load(component).await.unwrap();
-    let ((sink, lines), mut bindings) = (lines(), HostBindings::default());
+    let ((sink, lines), mut bindings) = (capture_log(), HostBindings::default());
     bindings.providers = providers;
     (bench.runtime.start_with(&loaded, LIMITS, Vec::new(), sink, bindings).unwrap(), lines)
 }
 
-async fn ask(service: &Service, path: &str) -> (u16, String) {
+async fn http_get(service: &Service, path: &str) -> (u16, String) {
     let request = Request::get(format!("http://guest{path}")).body(Empty::<Bytes>::new()).unwrap();
-    let answer = service.http(request, 5 * SECOND).await.unwrap();
-    let status = answer.status().as_u16();
-    let body = answer.into_body().collect().await.unwrap().to_bytes();
+    let response = service.http(request, 5 * SECOND).await.unwrap();
+    let status = response.status().as_u16();
+    let body = response.into_body().collect().await.unwrap().to_bytes();
     (status, String::from_utf8(body.to_vec()).unwrap())
 }
 
 async fn run(service: &Service, args: &[&str]) -> String {
     let args = ["guest"].iter().chain(args).map(|&arg| arg.to_owned()).collect();
-    let ended = service.run(Program { args, output_max: 1 << 12, ..Program::default() }, 10 * SECOND).await;
-    let ended = ended.unwrap();
-    assert_eq!(ended.status, 0, "{ended:?}");
-    String::from_utf8(ended.stdout.to_vec()).unwrap()
+    let exit = service.run(Program { args, output_max: 1 << 12, ..Program::default() }, 10 * SECOND).await;
+    let exit = exit.unwrap();
+    assert_eq!(exit.status, 0, "{exit:?}");
+    String::from_utf8(exit.stdout.to_vec()).unwrap()
 }
 
-fn said(lines: &Lines, text: &str) -> bool {
+fn log_contains(lines: &Lines, text: &str) -> bool {
     lines.lock().unwrap().iter().any(|line| line.text.contains(text))
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn configuration_is_read_in_each_version_and_the_log_gets_levels() {
+async fn guest_reads_configuration_and_logs_with_levels() {
     let bench = bench();
     let (node, _) = node(&[], &[]);
     let mut uses = Uses::default();
     uses.config =
         [("region", "eu-central"), ("level", "3")].map(|(k, v)| (k.to_owned(), v.to_owned())).into();
     let (service, lines) = start(&bench, &guest("read-config"), node.grant("shop", &uses)).await;
-    assert_eq!(ask(&service, "/region").await, (200, "eu-central\n".to_owned()));
-    assert_eq!(ask(&service, "/").await, (200, "level=3\nregion=eu-central\n".to_owned()));
-    assert_eq!(ask(&service, "/none").await.0, 404);
+    assert_eq!(http_get(&service, "/region").await, (200, "eu-central\n".to_owned()));
+    assert_eq!(http_get(&service, "/").await, (200, "level=3\nregion=eu-central\n".to_owned()));
+    assert_eq!(http_get(&service, "/none").await.0, 404);
     let line = |text: &str| LogLine { stream: LogStream::Stderr, text: text.to_owned() };
     let written = lines.lock().unwrap().clone();
     assert!(written.contains(&line("INFO read-config: asked for /region")), "{written:?}");
     assert!(written.contains(&line("WARN there is no none")), "{written:?}");
-    // A change holds for what runs.
+    // Configuration changes apply to running services.
     uses.config.insert("region".into(), "us-east".into());
     node.grant("shop", &uses);
-    assert_eq!(ask(&service, "/region").await.1, "us-east\n");
+    assert_eq!(http_get(&service, "/region").await.1, "us-east\n");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -72,27 +72,33 @@ async fn guests_of_both_versions_send_requests_to_named_hosts_and_follow_no_redi
     let names = [("api.test", "127.0.0.1"), ("other.test", "127.0.0.1")];
     let (node, recorder) = node(&names, &[LOOPBACK]);
     let uses = http(&[format!("api.test:{port}")]);
-    for (component, way) in [(guest("fetch-url"), ""), (verified("async", built("serve-async")), "/fetch")] {
+    for (component, path_prefix) in
+        [(guest("fetch-url"), ""), (verified("async", built_guest("serve-async")), "/fetch")]
+    {
         let (service, lines) = start(&bench, &component, node.grant("shop", &uses)).await;
-        let there = format!("{way}/http://api.test:{port}");
+        let allowed_url = format!("{path_prefix}/http://api.test:{port}");
         let expected = format!("GET /a of api.test:{port}");
-        assert_eq!(ask(&service, &format!("{there}/a")).await, (200, expected));
-        let elsewhere = format!("http://other.test:{port}/a");
-        if way.is_empty() {
-            let told = ask(&service, &format!("{there}/to/{elsewhere}")).await.1;
-            assert_eq!(told, format!("302 to {elsewhere}\n"), "redirects are the guest's business");
-            assert!(ask(&service, &format!("/{elsewhere}")).await.1.contains("HttpRequestDenied"));
+        assert_eq!(http_get(&service, &format!("{allowed_url}/a")).await, (200, expected));
+        let denied_url = format!("http://other.test:{port}/a");
+        if path_prefix.is_empty() {
+            let body = http_get(&service, &format!("{allowed_url}/to/{denied_url}")).await.1;
+            assert_eq!(
+                body,
+                format!("302 to {denied_url}\n"),
+                "the host must not follow redirects for the guest"
+            );
+            assert!(http_get(&service, &format!("/{denied_url}")).await.1.contains("HttpRequestDenied"));
         } else {
-            let request = Request::get(format!("http://guest{way}/{elsewhere}"));
+            let request = Request::get(format!("http://guest{path_prefix}/{denied_url}"));
             let request = request.body(Empty::<Bytes>::new()).unwrap();
             let error = service.http(request, 5 * SECOND).await.err().unwrap().to_string();
             assert!(error.contains("HttpRequestDenied"), "{error}");
         }
         let advice = format!("say `uses: {{ http: [\"other.test:{port}\"] }}`");
-        assert!(said(&lines, &advice), "{:?}", lines.lock().unwrap());
+        assert!(log_contains(&lines, &advice), "{:?}", lines.lock().unwrap());
     }
-    assert!(recorder.seen().iter().all(|address| address.port() == port));
-    assert_eq!(server.connections(), recorder.seen().len());
+    assert!(recorder.addresses().iter().all(|address| address.port() == port));
+    assert_eq!(server.connections(), recorder.addresses().len());
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -111,26 +117,26 @@ async fn guests_of_both_versions_connect_to_named_hosts_and_cannot_listen() {
     let providers = node.grant("shop", &tcp(&[format!("db.test:{port}")]));
     let port = port.to_string();
     for name in ["try-sockets", "run-async"] {
-        let (service, lines) = start(&bench, &verified(name, built(name)), providers.clone()).await;
-        let answer = run(&service, &["say", "db.test", &port, "hello"]).await;
-        assert!(answer.contains("you said hello"), "{name}: {answer}");
-        let denied = |answer: String| answer.replace('-', "").to_lowercase().contains("accessdenied");
+        let (service, lines) = start(&bench, &verified(name, built_guest(name)), providers.clone()).await;
+        let output = run(&service, &["say", "db.test", &port, "hello"]).await;
+        assert!(output.contains("you said hello"), "{name}: {output}");
+        let denied = |output: String| output.replace('-', "").to_lowercase().contains("accessdenied");
         assert!(denied(run(&service, &["say", "db.test", "1", "hello"]).await), "{name}: another port");
         let unknown = run(&service, &["say", "other.test", &port, "hello"]).await;
         assert!(
             unknown.replace('-', "").to_lowercase().contains("permanentresolverfailure"),
             "{name}: {unknown}"
         );
-        assert!(said(&lines, "127.0.0.1:1 was denied"), "{:?}", lines.lock().unwrap());
+        assert!(log_contains(&lines, "127.0.0.1:1 was denied"), "{:?}", lines.lock().unwrap());
         if name == "try-sockets" {
-            assert!(denied(run(&service, &["listen"]).await), "it may listen");
+            assert!(denied(run(&service, &["listen"]).await), "listening must be denied");
         }
-        assert!(denied(run(&service, &["udp", &port]).await), "{name}: it may use UDP");
+        assert!(denied(run(&service, &["udp", &port]).await), "{name}: UDP must be denied");
     }
 }
 
-/// What both drafts do to a store, whatever keeps it.
-async fn use_store(service: &Service, store: &str) {
+/// Exercises a store through both drafts of `wasi:keyvalue`, independently of its provider.
+async fn exercise_store(service: &Service, store: &str) {
     for draft in ["1", "2"] {
         let run = async |args: &[&str]| run(service, &[&[draft, store], args].concat()).await;
         assert_eq!(run(&["get", "a"]).await, "none");
@@ -152,24 +158,24 @@ async fn use_store(service: &Service, store: &str) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn both_drafts_of_key_value_stores_work_in_memory_and_on_a_server() {
-    let (bench, component) = (bench(), verified("stores", built("try-stores")));
+    let (bench, component) = (bench(), verified("stores", built_guest("try-stores")));
     let (node, _) = node(&[], &[]);
     let mut uses = Uses::default();
     uses.stores = ["default", "other"].map(|name| (name.to_owned(), StoreUse::default())).into();
     let (service, lines) = start(&bench, &component, node.grant("shop", &uses)).await;
-    use_store(&service, "").await;
+    exercise_store(&service, "").await;
     run(&service, &["2", "default", "set", "a", "kept"]).await;
     assert_eq!(run(&service, &["1", "other", "get", "a"]).await, "none", "stores are apart");
     assert!(run(&service, &["1", "none", "get", "a"]).await.contains("NoSuchStore"));
-    assert!(said(&lines, "no store \"none\""), "{:?}", lines.lock().unwrap());
+    assert!(log_contains(&lines, "no store \"none\""), "{:?}", lines.lock().unwrap());
     let (second, _) = start(&bench, &component, node.grant("shop", &uses)).await;
     assert_eq!(run(&second, &["1", "", "get", "a"]).await, "kept", "replicas share it");
-    let (stranger, _) = start(&bench, &component, node.grant("stranger", &uses)).await;
-    assert_eq!(run(&stranger, &["1", "", "get", "a"]).await, "none");
+    let (other_workload, _) = start(&bench, &component, node.grant("stranger", &uses)).await;
+    assert_eq!(run(&other_workload, &["1", "", "get", "a"]).await, "none");
 
     if let Some(nats) = Nats::start() {
         let (service, _) = start(&bench, &component, nats.grant(&[LOOPBACK], "sessions")).await;
-        use_store(&service, "sessions").await;
+        exercise_store(&service, "sessions").await;
     }
     let Some(redis) = Redis::start() else { return };
     let providers = redis.grant(&[LOOPBACK]);
@@ -177,11 +183,11 @@ async fn both_drafts_of_key_value_stores_work_in_memory_and_on_a_server() {
         tokio::time::sleep(SECOND / 20).await;
     }
     let (service, _) = start(&bench, &component, providers).await;
-    use_store(&service, "sessions").await;
+    exercise_store(&service, "sessions").await;
 }
 
-/// What a guest does to a container, wherever that is.
-async fn use_container(service: &Service) {
+/// Exercises a container from a guest, independently of its provider.
+async fn exercise_container(service: &Service) {
     let run = async |args: &[&str]| run(service, &[&["images"], args].concat()).await;
     assert_eq!(run(&["put", "a/1", "hello world"]).await, "written");
     assert_eq!(run(&["late-put", "b", "later"]).await, "written");
@@ -194,7 +200,7 @@ async fn use_container(service: &Service) {
     assert_eq!(run(&["move", "a/1", "images", "d"]).await, "()");
     assert_eq!(run(&["list"]).await, "b|c|d");
     assert!(run(&["get", "a/1", "0", "9"]).await.contains("has no object \"a/1\""));
-    // More than the host would keep of it.
+    // Larger than the host is willing to buffer.
     assert_eq!(run(&["fill", "large", "20"]).await, "written");
     assert_eq!(run(&["sum", "large"]).await, format!("{} {}", 20 << 20, 140 << 20));
     assert!(run(&["get", "large", "0", "99999999"]).await.contains("read it as a stream"));
@@ -206,15 +212,15 @@ async fn use_container(service: &Service) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn objects_stream_between_guests_and_their_containers() {
-    let (bench, component) = (bench(), verified("blobs", built("try-blobs")));
-    let folder = tempfile::tempdir().unwrap();
-    let (service, lines) = start(&bench, &component, in_folder(Some(folder.path()))).await;
-    use_container(&service).await;
-    assert!(said(&lines, "the value was dropped and not finished"), "{:?}", lines.lock().unwrap());
+    let (bench, component) = (bench(), verified("blobs", built_guest("try-blobs")));
+    let dir = tempfile::tempdir().unwrap();
+    let (service, lines) = start(&bench, &component, directory_providers(Some(dir.path()))).await;
+    exercise_container(&service).await;
+    assert!(log_contains(&lines, "the value was dropped and not finished"), "{:?}", lines.lock().unwrap());
     assert!(run(&service, &["other", "list"]).await.contains("name it in `uses.blobstore`"));
     let Some(s3) = S3::start() else { return };
     let (service, _) = start(&bench, &component, s3.grant(&[LOOPBACK], "shop")).await;
-    use_container(&service).await;
+    exercise_container(&service).await;
 }
 
 /// Calls `get-many` for one key, and exits with 0 if it gets one element whose value is present.
@@ -268,7 +274,7 @@ const SPIN_GET_MANY: &str = r#"(component
 async fn get_many_works_as_spin_declares_it() {
     let (bench, (node, _), mut uses) = (bench(), node(&[], &[]), Uses::default());
     uses.stores.insert("sessions".to_owned(), StoreUse::default());
-    let component = crate::support::text("spin", SPIN_GET_MANY);
+    let component = crate::support::wat_component("spin", SPIN_GET_MANY);
     let (service, _) = start(&bench, &component, node.grant("shop", &uses)).await;
     assert_eq!(run(&service, &[]).await, "");
 }

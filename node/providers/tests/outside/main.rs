@@ -1,5 +1,7 @@
-//! What workloads reach outside the mesh, and what they do not. All servers are on loopback; names are
-//! those that a test makes up, and whatever would leave the machine is refused by the test's own connector.
+//! Tests of what workloads can and cannot access outside the mesh.
+//!
+//! All servers listen on loopback, host names are made up by the tests, and the test connector rejects any
+//! connection that would leave the machine.
 
 mod blobs;
 mod buckets;

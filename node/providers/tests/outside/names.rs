@@ -1,4 +1,4 @@
-//! A resolver and a connector of the tests' own.
+//! Fake resolver and recording connector for tests.
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -10,17 +10,18 @@ use std::sync::{Arc, Mutex};
 use tokio::net::TcpStream;
 use tokio::sync::OwnedSemaphorePermit;
 
-/// Names with one address each. `never.test` has no answer, and its look-up cannot be ended.
-struct Names(Vec<(&'static str, IpAddr)>, Mutex<Vec<OwnedSemaphorePermit>>);
+/// A resolver that maps each name to one address. Lookups of `never.test` never complete and never release
+/// their permit.
+struct FakeResolver(Vec<(&'static str, IpAddr)>, Mutex<Vec<OwnedSemaphorePermit>>);
 
-impl Resolve for Names {
+impl Resolve for FakeResolver {
     fn resolve(
         &self,
         host: String,
-        turn: OwnedSemaphorePermit,
+        permit: OwnedSemaphorePermit,
     ) -> BoxFuture<'static, io::Result<Vec<IpAddr>>> {
         if host == "never.test" {
-            self.1.lock().unwrap().push(turn);
+            self.1.lock().unwrap().push(permit);
             return std::future::pending().boxed();
         }
         let found = self.0.iter().filter(|(name, _)| *name == host).map(|(_, address)| *address).collect();
@@ -28,21 +29,21 @@ impl Resolve for Names {
     }
 }
 
-/// Notes each address that is connected to. What is not on loopback is refused here, so that an address that
-/// slips through a check reaches nobody.
+/// Records the address of every connection attempt. Addresses other than loopback are refused, so a faulty
+/// policy check cannot cause real network traffic.
 #[derive(Default)]
 pub struct Recorder(Mutex<Vec<SocketAddr>>);
 
 impl Recorder {
-    pub fn seen(&self) -> Vec<SocketAddr> {
+    pub fn addresses(&self) -> Vec<SocketAddr> {
         self.0.lock().unwrap().clone()
     }
 }
 
-/// It is shared with the test.
-struct Shared(Arc<Recorder>);
+/// A connector whose `Recorder` is shared with the test.
+struct RecordingConnector(Arc<Recorder>);
 
-impl Connect for Shared {
+impl Connect for RecordingConnector {
     fn connect(&self, address: SocketAddr) -> BoxFuture<'static, io::Result<TcpStream>> {
         self.0.0.lock().unwrap().push(address);
         if address.ip().is_loopback() {
@@ -52,7 +53,7 @@ impl Connect for Shared {
     }
 }
 
-/// A node whose workloads may reach these ranges.
+/// Creates a node that resolves `names` and allows its workloads to reach the IP ranges in `allowed`.
 pub fn node(names: &[(&'static str, &str)], allowed: &[&str]) -> (NodeProviders, Arc<Recorder>) {
     node_with(names, allowed, |_| {})
 }
@@ -60,17 +61,17 @@ pub fn node(names: &[(&'static str, &str)], allowed: &[&str]) -> (NodeProviders,
 pub fn node_with(
     names: &[(&'static str, &str)],
     allowed: &[&str],
-    change: impl FnOnce(&mut Options),
+    configure: impl FnOnce(&mut Options),
 ) -> (NodeProviders, Arc<Recorder>) {
     let recorder = Arc::<Recorder>::default();
     let mut options = Options::default();
-    options.resolver = Arc::new(Names(
+    options.resolver = Arc::new(FakeResolver(
         names.iter().map(|(name, address)| (*name, address.parse().unwrap())).collect(),
         Mutex::default(),
     ));
-    options.connector = Arc::new(Shared(Arc::clone(&recorder)));
+    options.connector = Arc::new(RecordingConnector(Arc::clone(&recorder)));
     options.policy.allowed = allowed.iter().map(|range| range.parse().unwrap()).collect();
-    change(&mut options);
+    configure(&mut options);
     (NodeProviders::new(options), recorder)
 }
 

@@ -1,6 +1,8 @@
-//! NATS as it is run in production: clusters, restarts, keys instead of passwords, permissions, TLS.
+//! Tests of production NATS setups: clusters, restarts, key-based logins, permissions and TLS.
 
-use crate::process::{Process, SOON, TestNode, all_keys, free_port, hosts, until, writes_during};
+use crate::process::{
+    OPERATION_TIMEOUT, Process, TestNode, all_keys, free_port, hosts, wait_until, writes_during,
+};
 use crate::server::certificate;
 use async_nats::ConnectOptions;
 use data_encoding::BASE64URL_NOPAD;
@@ -13,9 +15,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::AsyncWriteExt;
 
-const INFO: &str = "$JS.API.STREAM.INFO.KV_b";
+const STREAM_INFO_SUBJECT: &str = "$JS.API.STREAM.INFO.KV_b";
 
-async fn nats(config: &str) -> Process {
+async fn start_nats(config: &str) -> Process {
     let port = free_port();
     let config = format!(
         "listen: \"127.0.0.1:{port}\"\nserver_name: s{port}\njetstream {{ store_dir: data }}\n{config}"
@@ -23,7 +25,7 @@ async fn nats(config: &str) -> Process {
     Process::start("nats-server -c config", &config, port).await
 }
 
-/// One request by the plain client. None if it fails.
+/// Sends one request with a plain NATS client. Returns `None` if the request fails.
 async fn request(server: &Process, login: ConnectOptions, subject: &str, body: &Value) -> Option<Value> {
     let login = login.ignore_discovered_servers().request_timeout(Some(Duration::from_secs(1)));
     let client = login.connect(format!("127.0.0.1:{}", server.port)).await.ok()?;
@@ -31,14 +33,14 @@ async fn request(server: &Process, login: ConnectOptions, subject: &str, body: &
     serde_json::from_slice(&response.payload).ok().filter(|response: &Value| response["error"].is_null())
 }
 
-async fn until_accepted(
+async fn request_until_success(
     server: &Process,
     login: impl Fn() -> ConnectOptions,
     subject: &str,
     body: Value,
 ) -> Value {
     let mut response = None;
-    until(subject, async || {
+    wait_until(subject, async || {
         response = request(server, login(), subject, &body).await;
         response.is_some()
     })
@@ -46,25 +48,26 @@ async fn until_accepted(
     response.unwrap()
 }
 
-/// Creates the bucket `b`. It allows no consumers beyond one, and keeps five values of each key.
+/// Creates the bucket `b`, which allows at most one consumer and keeps five values per key.
 async fn create_bucket(server: &Process, replicas: u32, login: impl Fn() -> ConnectOptions) {
     let config = json!({
         "name": "KV_b", "subjects": ["$KV.b.>"], "max_msgs_per_subject": 5, "max_consumers": 1,
         "discard": "new", "num_replicas": replicas,
     });
-    until_accepted(server, &login, "$JS.API.STREAM.CREATE.KV_b", config).await;
-    until_accepted(server, &login, INFO, json!({})).await;
+    request_until_success(server, &login, "$JS.API.STREAM.CREATE.KV_b", config).await;
+    request_until_success(server, &login, STREAM_INFO_SUBJECT, json!({})).await;
 }
 
-/// Three servers with the bucket on all. `advertised` is the host that they announce to clients.
-async fn cluster(advertised: &str) -> Vec<Process> {
+/// Starts three servers with the bucket replicated on all of them. `advertised` is the host that they
+/// announce to clients.
+async fn start_cluster(advertised: &str) -> Vec<Process> {
     let ports = [(); 3].map(|()| free_port());
     let routes = ports.map(|port| format!("\"nats://127.0.0.1:{port}\"")).join(",");
     let mut servers = Vec::new();
     for port in ports {
         let cluster = format!("cluster {{ name: c, listen: \"127.0.0.1:{port}\", routes: [{routes}] }}");
         servers.push(
-            nats(
+            start_nats(
                 &format!("client_advertise: \"{advertised}\"\n{cluster}")
                     .replace("client_advertise: \"\"", ""),
             )
@@ -80,15 +83,26 @@ fn url(servers: &[Process]) -> String {
 }
 
 fn put(store: &Arc<dyn Store>, key: String) -> orbweave_wasm::Later<()> {
-    store.set(vec![(key, Some(vec![1]))], SOON)
+    store.set(vec![(key, Some(vec![1]))], OPERATION_TIMEOUT)
 }
 
-/// Checks how many values the server has of each key that was written once.
-async fn check(server: &Process, writes: &[crate::process::Write]) {
-    let info = until_accepted(server, ConnectOptions::new, INFO, json!({ "subjects_filter": ">" })).await;
+/// Asserts that the number of values stored for each key is consistent with the result of its single write.
+async fn assert_write_counts(server: &Process, writes: &[crate::process::Write]) {
+    let info = request_until_success(
+        server,
+        ConnectOptions::new,
+        STREAM_INFO_SUBJECT,
+        json!({ "subjects_filter": ">" }),
+    )
+    .await;
     for write in writes {
         let times = info["state"]["subjects"][format!("$KV.b.{}", write.key)].as_u64().unwrap_or(0);
-        assert!(write.allows(times), "{} was applied {times} times: {:?}", write.key, write.result);
+        assert!(
+            write.is_consistent_with(times),
+            "{} was applied {times} times: {:?}",
+            write.key,
+            write.result
+        );
     }
 }
 
@@ -97,17 +111,17 @@ async fn a_restart_loses_and_repeats_no_write() {
     if !require_program("nats-server") {
         return;
     }
-    let (mut server, node) = (nats("").await, TestNode::new());
+    let (mut server, node) = (start_nats("").await, TestNode::new());
     create_bucket(&server, 1, ConnectOptions::new).await;
     let store = node.store(&url(std::slice::from_ref(&server)), None);
     let restart = async {
         server.kill();
-        until("an outage", async || !node.providers.outages().is_empty()).await;
+        wait_until("an outage", async || !node.providers.outages().is_empty()).await;
         server.restart().await;
-        until_accepted(&server, ConnectOptions::new, INFO, json!({})).await;
+        request_until_success(&server, ConnectOptions::new, STREAM_INFO_SUBJECT, json!({})).await;
     };
     let writes = writes_during("restart", |key| put(&store, key), restart).await;
-    check(&server, &writes).await;
+    assert_write_counts(&server, &writes).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -115,20 +129,20 @@ async fn writes_continue_at_an_announced_server_when_the_leader_dies() {
     if !require_program("nats-server") {
         return;
     }
-    let (mut servers, node) = (cluster("").await, TestNode::new());
-    let info = until_accepted(&servers[0], ConnectOptions::new, INFO, json!({})).await;
+    let (mut servers, node) = (start_cluster("").await, TestNode::new());
+    let info = request_until_success(&servers[0], ConnectOptions::new, STREAM_INFO_SUBJECT, json!({})).await;
     let leader = servers.iter().position(|server| info["cluster"]["leader"] == format!("s{}", server.port));
     let mut leader = servers.remove(leader.unwrap());
     let store = node.store(&url(std::slice::from_ref(&leader)), None);
     let election = async {
         leader.kill();
-        until_accepted(&servers[0], ConnectOptions::new, "$KV.b.other", json!(1)).await;
+        request_until_success(&servers[0], ConnectOptions::new, "$KV.b.other", json!(1)).await;
     };
     let writes = writes_during("leader", |key| put(&store, key), election).await;
-    check(&servers[0], &writes).await;
+    assert_write_counts(&servers[0], &writes).await;
 
     let version = ConnectOptions::new().connect(hosts(&servers[..1])).await.unwrap().server_info().version;
-    let sum = store.add("visits".into(), 1, SOON).await;
+    let sum = store.add("visits".into(), 1, OPERATION_TIMEOUT).await;
     match version.strip_prefix("2.9.").and_then(|patch| patch.parse::<u32>().ok()) {
         Some(..21) => assert!(sum.as_ref().is_err_and(|error| error.contains(&version)), "{sum:?}"),
         _ => assert_eq!(sum, Ok(1)),
@@ -141,15 +155,19 @@ async fn an_announced_server_must_pass_the_policy() {
         return;
     }
     let forbidden = tokio::net::TcpListener::bind("127.0.0.2:0").await.unwrap();
-    let (mut servers, node) = (cluster(&forbidden.local_addr().unwrap().to_string()).await, TestNode::new());
+    let (mut servers, node) =
+        (start_cluster(&forbidden.local_addr().unwrap().to_string()).await, TestNode::new());
     let store = node.store(&url(&servers[..1]), None);
     put(&store, "a".into()).await.unwrap();
     servers[0].kill();
-    assert!(store.get(vec!["a".into()], SOON).await.is_err());
+    assert!(store.get(vec!["a".into()], OPERATION_TIMEOUT).await.is_err());
     assert!(futures::FutureExt::now_or_never(forbidden.accept()).is_none(), "it was connected to");
-    // With all three in the address, the first is skipped.
+    // If the URL lists all three servers, the dead first one is skipped.
     let listed = node.store(&url(&servers), None);
-    until("a read", async || listed.get(vec!["a".into()], SOON).await == Ok(vec![Some(vec![1])])).await;
+    wait_until("a read", async || {
+        listed.get(vec!["a".into()], OPERATION_TIMEOUT).await == Ok(vec![Some(vec![1])])
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -157,12 +175,18 @@ async fn a_list_has_each_key_once_while_they_are_overwritten() {
     if !require_program("nats-server") {
         return;
     }
-    let (server, node) = (nats("").await, TestNode::new());
+    let (server, node) = (start_nats("").await, TestNode::new());
     create_bucket(&server, 1, ConnectOptions::new).await;
     let store = node.store(&url(std::slice::from_ref(&server)), None);
     let keys: Vec<String> = (0..50).map(|n| format!("k{n:02}")).collect();
-    store.set(keys.iter().map(|key| (key.clone(), Some(vec![0]))).collect(), SOON).await.unwrap();
-    store.set(vec![("deleted".into(), Some(vec![0])), ("deleted".into(), None)], SOON).await.unwrap();
+    store
+        .set(keys.iter().map(|key| (key.clone(), Some(vec![0]))).collect(), OPERATION_TIMEOUT)
+        .await
+        .unwrap();
+    store
+        .set(vec![("deleted".into(), Some(vec![0])), ("deleted".into(), None)], OPERATION_TIMEOUT)
+        .await
+        .unwrap();
     let overwrite = futures::stream::iter(keys.iter().cycle()).for_each_concurrent(8, async |key| {
         put(&store, key.clone()).await.unwrap();
     });
@@ -183,7 +207,7 @@ async fn a_denied_write_fails_alone_and_a_user_logs_in_by_nkey() {
     let permissions = "{ publish: { deny: \"$KV.b.private\" } }";
     let config =
         format!("authorization {{ users: [{{ nkey: {}, permissions: {permissions} }}] }}", user.public_key());
-    let (server, node, seed) = (nats(&config).await, TestNode::new(), user.seed().unwrap());
+    let (server, node, seed) = (start_nats(&config).await, TestNode::new(), user.seed().unwrap());
     create_bucket(&server, 1, || ConnectOptions::with_nkey(seed.clone())).await;
     let servers = std::slice::from_ref(&server);
     let store = node.store(&url(servers), node.login(&format!("nats://{}", hosts(servers)), &seed));
@@ -193,7 +217,7 @@ async fn a_denied_write_fails_alone_and_a_user_logs_in_by_nkey() {
     assert_eq!(allowed, Ok(()));
 }
 
-/// A JWT as `nsc` issues it.
+/// Builds a JWT in the format that `nsc` issues.
 fn jwt(issuer: &KeyPair, subject: &KeyPair, mut claims: Value) -> String {
     claims["version"] = 2.into();
     let claims = json!({ "iat": 1, "iss": issuer.public_key(), "sub": subject.public_key(), "name": "test", "nats": claims });
@@ -228,18 +252,20 @@ async fn a_user_logs_in_by_a_creds_file_over_tls() {
         jwt(&account, &user, json!({ "type": "user", "subs": -1, "data": -1, "payload": -1 })),
         user.seed().unwrap()
     );
-    let (server, node) = (nats(&config).await, TestNode::new());
+    let (server, node) = (start_nats(&config).await, TestNode::new());
     create_bucket(&server, 1, || ConnectOptions::with_credentials(&format!("{creds}\n")).unwrap()).await;
     let add = async |host: &str| {
         let origin = format!("tls://{host}:{}", server.port);
-        node.store(&format!("{origin}/b"), node.login(&origin, &creds)).add("a".into(), 1, SOON).await
+        node.store(&format!("{origin}/b"), node.login(&origin, &creds))
+            .add("a".into(), 1, OPERATION_TIMEOUT)
+            .await
     };
     assert_eq!(add("localhost").await, Ok(1));
     let other = add("s3.test").await.unwrap_err();
     assert!(other.contains("certificate"), "{other}");
 }
 
-/// Debian's server is too old to send error 10164, so a subscriber stands in for the stream.
+/// Debian's server is too old to send error 10164, so a subscriber simulates the stream.
 #[tokio::test]
 async fn a_swap_that_lost_a_race_is_retried() {
     if !require_program("nats-server") {
@@ -254,7 +280,7 @@ async fn a_swap_that_lost_a_race_is_retried() {
     let stream = async {
         while let Some(request) = requests.next().await {
             let response = match request.subject.as_str() {
-                INFO => json!({ "config": { "num_replicas": 1 } }),
+                STREAM_INFO_SUBJECT => json!({ "config": { "num_replicas": 1 } }),
                 "$KV.b.a" => {
                     codes.pop().map_or(json!({ "seq": 1 }), |code| json!({ "error": { "err_code": code } }))
                 }
@@ -266,12 +292,12 @@ async fn a_swap_that_lost_a_race_is_retried() {
         }
     };
     let store = TestNode::new().store(&url(std::slice::from_ref(&server)), None);
-    let swapped = tokio::select! { swapped = store.swap("a".into(), None, vec![1], SOON) => swapped, () = stream => panic!() };
+    let swapped = tokio::select! { swapped = store.swap("a".into(), None, vec![1], OPERATION_TIMEOUT) => swapped, () = stream => panic!() };
     assert_eq!((swapped, codes), (Ok(true), vec![]));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_server_that_sends_an_endless_message_is_left() {
+async fn connection_is_closed_if_the_server_sends_an_endless_message() {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let store = TestNode::new().store(&format!("nats://{}/b", listener.local_addr().unwrap()), None);
     let endless = async {

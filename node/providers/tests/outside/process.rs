@@ -1,4 +1,4 @@
-//! Real servers on loopback, and a steady load of writes for a store.
+//! Test helpers that run real servers on loopback and generate a steady write load on a store.
 
 use crate::names::node_with;
 use orbweave_model::uses::{StoreUse, Uses};
@@ -15,11 +15,11 @@ use std::sync::atomic::{AtomicU16, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
 
-pub const SOON: Duration = Duration::from_secs(10);
-/// A store must serve again so soon after its server does.
-const RESUMES_WITHIN: Duration = Duration::from_secs(5);
+pub const OPERATION_TIMEOUT: Duration = Duration::from_secs(10);
+/// Maximum time for a store to resume serving after its server has recovered.
+const RECOVERY_TIME_MAX: Duration = Duration::from_secs(5);
 
-/// A port below the ephemeral range, so that it is still free when a server restarts.
+/// Returns a free port below the ephemeral range, so that it is still free when a server restarts.
 pub fn free_port() -> u16 {
     static NEXT: AtomicU16 = AtomicU16::new(0);
     let first = 14_000 + (std::process::id() % 20) as u16 * 250;
@@ -28,15 +28,15 @@ pub fn free_port() -> u16 {
 }
 
 /// Waits until a condition holds.
-pub async fn until(what: &str, mut holds: impl AsyncFnMut() -> bool) {
+pub async fn wait_until(description: &str, mut condition: impl AsyncFnMut() -> bool) {
     let started = Instant::now();
-    while !holds().await {
-        assert!(started.elapsed() < 6 * SOON, "timed out waiting for {what}");
+    while !condition().await {
+        assert!(started.elapsed() < 6 * OPERATION_TIMEOUT, "timed out waiting for {description}");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }
 
-/// A server with a directory of its own. It ends with this value.
+/// A server process with its own temporary directory. Killed when dropped.
 pub struct Process {
     pub port: u16,
     command: Command,
@@ -45,7 +45,8 @@ pub struct Process {
 }
 
 impl Process {
-    /// Starts a command line in a directory that has `config` in the file of that name.
+    /// Runs the command `line` in a new directory, after writing `config` to a file named `config`. Waits
+    /// until the server listens on `port`.
     pub async fn start(line: &str, config: &str, port: u16) -> Self {
         let directory = tempfile::tempdir().unwrap();
         std::fs::write(directory.path().join("config"), config).unwrap();
@@ -53,7 +54,7 @@ impl Process {
         let mut command = Command::new(words.next().unwrap());
         command.args(words).current_dir(directory.path()).stdout(Stdio::null()).stderr(Stdio::null());
         let process = Self { port, child: command.spawn().unwrap(), command, _directory: directory };
-        process.listens().await;
+        process.wait_until_listening().await;
         process
     }
 
@@ -62,7 +63,7 @@ impl Process {
         let _ = self.child.wait();
     }
 
-    /// Stops it without closing its connections, as when its machine hangs.
+    /// Suspends the process without closing its connections, simulating a hung machine.
     pub fn freeze(&self) {
         rustix::process::kill_process(
             rustix::process::Pid::from_child(&self.child),
@@ -74,12 +75,12 @@ impl Process {
     pub async fn restart(&mut self) {
         self.kill();
         self.child = self.command.spawn().unwrap();
-        self.listens().await;
+        self.wait_until_listening().await;
     }
 
-    async fn listens(&self) {
+    async fn wait_until_listening(&self) {
         let connects = async || tokio::net::TcpStream::connect(("127.0.0.1", self.port)).await.is_ok();
-        until(&format!("{:?}", self.command), connects).await;
+        wait_until(&format!("{:?}", self.command), connects).await;
     }
 }
 
@@ -89,12 +90,12 @@ impl Drop for Process {
     }
 }
 
-/// `127.0.0.1:PORT` of each, with commas between.
+/// Returns a comma-separated list of the servers' `127.0.0.1:PORT` addresses.
 pub fn hosts(servers: &[Process]) -> String {
     servers.iter().map(|server| format!("127.0.0.1:{}", server.port)).collect::<Vec<_>>().join(",")
 }
 
-/// A node that may reach 127.0.0.1 alone, and trusts the tests' certificates.
+/// A node that may connect only to 127.0.0.1, and trusts the test certificates.
 pub struct TestNode {
     pub providers: NodeProviders,
     secrets: tempfile::TempDir,
@@ -112,7 +113,7 @@ impl TestNode {
         Self { providers, secrets }
     }
 
-    /// Writes the login file, and returns its name. `rest` follows the line with its workloads.
+    /// Writes the login file and returns its name. `rest` is appended after the `for:` line.
     pub fn login(&self, url: &str, rest: &str) -> Option<String> {
         write_private(&self.secrets.path().join("login"), &format!("{url}\nfor: *\n{rest}"));
         Some("login".to_owned())
@@ -131,11 +132,11 @@ pub fn write_private(path: &Path, text: &str) {
     std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o600)).unwrap();
 }
 
-/// All keys of a store, in the order of its pages.
+/// Returns all keys of a store, in listing order.
 pub async fn all_keys(store: &dyn Store) -> Vec<String> {
     let (mut keys, mut from) = (Vec::new(), None);
     loop {
-        let (page, next) = store.keys(from, SOON).await.unwrap();
+        let (page, next) = store.keys(from, OPERATION_TIMEOUT).await.unwrap();
         keys.extend(page);
         from = next;
         if from.is_none() {
@@ -144,7 +145,7 @@ pub async fn all_keys(store: &dyn Store) -> Vec<String> {
     }
 }
 
-/// A write to a key of its own.
+/// The result and timing of a write to a unique key.
 pub struct Write {
     pub key: String,
     pub result: Result<(), String>,
@@ -153,8 +154,8 @@ pub struct Write {
 }
 
 impl Write {
-    /// Whether a server may hold it so many times.
-    pub fn allows(&self, times: u64) -> bool {
+    /// Returns whether the write's result is consistent with it having been applied `times` times.
+    pub fn is_consistent_with(&self, times: u64) -> bool {
         match &self.result {
             Ok(()) => times == 1,
             Err(error) if error.contains("may have been written") => times <= 1,
@@ -163,8 +164,8 @@ impl Write {
     }
 }
 
-/// Starts 200 writes a second, before, during and after a `fault`, which ends when the server has recovered.
-/// Asserts that the writes succeed again in time.
+/// Issues 200 writes per second before, during and after `fault`, a future that completes once the server has
+/// recovered. Asserts that writes resume in time.
 pub async fn writes_during(
     name: &str,
     write: impl Fn(String) -> orbweave_wasm::Later<()>,
@@ -187,12 +188,12 @@ pub async fn writes_during(
         tokio::time::sleep(Duration::from_millis(500)).await;
         fault.await;
         let recovered = Instant::now();
-        tokio::time::sleep(RESUMES_WITHIN + Duration::from_millis(500)).await;
+        tokio::time::sleep(RECOVERY_TIME_MAX + Duration::from_millis(500)).await;
         recovered
     };
     let recovered = tokio::select! { () = load => unreachable!(), recovered = script => recovered };
     let writes = writes.join_all().await;
-    // From the first write on after which none fails.
+    // Writes have resumed at the first write after which none fails.
     let last_failed = writes.iter().filter(|write| write.result.is_err()).max_by_key(|write| write.started);
     let later =
         writes.iter().filter(|write| write.started > last_failed.map_or(recovered, |failed| failed.started));
@@ -200,7 +201,7 @@ pub async fn writes_during(
     let failed = writes.iter().filter(|write| write.result.is_err()).count();
     println!("{name}: {} writes, {failed} failed; resumed {resumed:.2?} after the server", writes.len());
     assert!(
-        resumed.is_some_and(|after| after < RESUMES_WITHIN),
+        resumed.is_some_and(|after| after < RECOVERY_TIME_MAX),
         "{:?}",
         last_failed.map(|write| &write.result)
     );

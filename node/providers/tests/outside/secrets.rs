@@ -1,4 +1,4 @@
-//! Placeholders of secrets in requests.
+//! Tests of secret placeholders in outbound requests.
 
 use crate::names::{LOOPBACK, http, node_with};
 use crate::server::{Server, certificate};
@@ -14,10 +14,10 @@ use rustls::pki_types::pem::PemObject;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A node that has every secret.
-struct All;
+/// A secret source that has a value for every name.
+struct AllSecrets;
 
-impl Secrets for All {
+impl Secrets for AllSecrets {
     fn get(&self, name: &str) -> Option<Arc<str>> {
         Some(format!("value-of-{name}").into())
     }
@@ -28,14 +28,14 @@ impl Secrets for All {
 }
 
 #[tokio::test]
-async fn a_placeholder_is_filled_in_for_its_hosts_alone_and_without_tls_only_if_asked() {
+async fn placeholder_is_substituted_only_for_listed_hosts_and_plain_http_requires_opt_in() {
     let servers = [Server::start_tls().await, Server::start_tls().await, Server::start().await];
     let hosts = servers.each_ref().map(|server| format!("localhost:{}", server.port));
     let [api, other, plain] = &hosts;
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_file(certificate("root.pem")).unwrap()).unwrap();
     let (node, _) = node_with(&[("localhost", "127.0.0.1")], &[LOOPBACK], |options| {
-        (options.roots, options.sealed) = (Some(roots), Some(Arc::new(All) as _));
+        (options.roots, options.sealed) = (Some(roots), Some(Arc::new(AllSecrets) as _));
     });
     let (mut uses, mut used) = (http(&hosts), SecretUse::default());
     used.hosts = vec![api.parse().unwrap(), plain.parse().unwrap()];
@@ -47,18 +47,20 @@ async fn a_placeholder_is_filled_in_for_its_hosts_alone_and_without_tls_only_if_
     let providers = node.grant("shop", &uses);
     let (config, client) = (providers.config.unwrap(), providers.http.unwrap());
     assert_eq!((config.get("token").as_deref(), config.get("foreign")), (Some("~secret~token~"), None));
-    let seen = async |scheme: &str, host: &str, header: &str| {
+    let echo_header = async |scheme: &str, host: &str, header: &str| {
         let request =
             Request::get(format!("{scheme}://{host}/authorization")).header("authorization", header);
         let request = request.body(Empty::<Bytes>::new().map_err(|e| match e {}).boxed_unsync()).unwrap();
         let response = client.send(request, Timeouts::each(Duration::from_secs(10))).await;
         Ok::<_, String>(response.map_err(|e| e.why.unwrap())?.into_body().collect().await.unwrap().to_bytes())
     };
-    assert!(seen("https", other, "~secret~token~").await.unwrap_err().contains("only for the `hosts`"));
-    assert!(seen("http", plain, "~secret~token~").await.unwrap_err().contains("plainHttp"));
-    assert!(seen("https", api, "~secret~key~").await.unwrap_err().contains("`header: authorization`"));
+    assert!(
+        echo_header("https", other, "~secret~token~").await.unwrap_err().contains("only for the `hosts`")
+    );
+    assert!(echo_header("http", plain, "~secret~token~").await.unwrap_err().contains("plainHttp"));
+    assert!(echo_header("https", api, "~secret~key~").await.unwrap_err().contains("`header: authorization`"));
     assert!(servers.iter().all(|server| server.connections() == 0));
-    let filled = seen("https", api, "Bearer ~secret~token~, ~secret~foreign~ ~secret~").await;
+    let filled = echo_header("https", api, "Bearer ~secret~token~, ~secret~foreign~ ~secret~").await;
     assert_eq!(filled.unwrap(), "Bearer value-of-token, ~secret~foreign~ ~secret~");
-    assert_eq!(seen("http", plain, "~secret~lax~").await.unwrap(), "value-of-lax");
+    assert_eq!(echo_header("http", plain, "~secret~lax~").await.unwrap(), "value-of-lax");
 }

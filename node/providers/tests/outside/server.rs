@@ -26,12 +26,12 @@ pub struct Server {
 }
 
 impl Server {
-    /// Answers by its path: see `answer`.
+    /// Starts a server whose response depends on the request path; see `handle_request`.
     pub async fn start() -> Self {
         Self::start_with(None).await
     }
 
-    /// The same with TLS, as `localhost`.
+    /// Starts a TLS server with a certificate for `localhost`.
     pub async fn start_tls() -> Self {
         let chain = CertificateDer::pem_file_iter(certificate("service.pem")).unwrap();
         let chain = chain.collect::<Result<_, _>>().unwrap();
@@ -53,12 +53,12 @@ impl Server {
                 let tls = tls.clone();
                 tokio::spawn(async move {
                     let http = http1::Builder::new();
-                    // Clients go away as they please.
+                    // Ignore errors: clients may disconnect at any time.
                     let _ = match tls {
-                        None => http.serve_connection(TokioIo::new(stream), service_fn(answer)).await,
+                        None => http.serve_connection(TokioIo::new(stream), service_fn(handle_request)).await,
                         Some(tls) => match tls.accept(stream).await {
                             Ok(stream) => {
-                                http.serve_connection(TokioIo::new(stream), service_fn(answer)).await
+                                http.serve_connection(TokioIo::new(stream), service_fn(handle_request)).await
                             }
                             Err(_) => return,
                         },
@@ -74,14 +74,14 @@ impl Server {
     }
 }
 
-/// A file of the certificates that all tests share.
+/// Returns the path of a file in the shared test certificate directory.
 pub fn certificate(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/certificates").join(name)
 }
 
 type Body = UnsyncBoxBody<Bytes, Infallible>;
 
-async fn answer(request: Request<Incoming>) -> Result<Response<Body>, Infallible> {
+async fn handle_request(request: Request<Incoming>) -> Result<Response<Body>, Infallible> {
     let host = request.headers()[header::HOST].to_str().unwrap().to_owned();
     let path = request.uri().to_string();
     let text = |text: String| Response::new(Full::from(text).boxed_unsync());
@@ -97,7 +97,7 @@ async fn answer(request: Request<Incoming>) -> Result<Response<Body>, Infallible
             });
             Response::new(StreamBody::new(chunks).boxed_unsync())
         }
-        // A piece, and then nothing more.
+        // Sends one chunk, then stalls.
         "/stall" => {
             let first = stream::once(async { Ok(Frame::data(Bytes::from("begun"))) });
             Response::new(StreamBody::new(first.chain(stream::pending())).boxed_unsync())

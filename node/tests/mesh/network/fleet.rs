@@ -1,16 +1,16 @@
-//! Nodes on the hosts of an [`Internet`], started with the README's commands.
+//! Runs nodes on the hosts of an [`Internet`], using the README's commands.
 
 use super::internet::Internet;
-use crate::support::{Node, ORBWEAVE, component, manifest, secs, until};
+use crate::support::{Node, ORBWEAVE, component_path, manifest, secs, wait_for};
 use orbweave_node::api::types::{InstanceView, Phase, Status};
 use serde_json::Value;
 use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
-/// Bounds a hung test; it times nothing.
+/// Timeout that ends a hung test. It is not a performance target.
 pub const DEADLINE: Duration = secs(60);
 
-/// Each node runs on the host of its name, and has the label `at=NAME`.
+/// A set of nodes. Each runs on the host with the same name, and has the label `at=NAME`.
 pub struct Fleet {
     // Dropped in this order: the nodes' processes, then their networks and directories.
     nodes: Vec<Node>,
@@ -28,7 +28,7 @@ impl Fleet {
         fleet
     }
 
-    /// Joins with a new ticket of the first node.
+    /// Starts a node that joins with a new ticket from the first node.
     pub async fn join(&mut self, name: &str, flags: &[&str]) {
         self.join_with(name, flags, &[]).await;
     }
@@ -44,7 +44,7 @@ impl Fleet {
         command.arg("--dir").arg(node.dir.path()).args(args).arg(format!("--label=at={}", node.name));
         command.envs(environment.iter().copied());
         node.spawn_command(command);
-        node.ready().await;
+        node.wait_until_ready().await;
         self.nodes.push(node);
     }
 
@@ -60,7 +60,7 @@ impl Fleet {
         self.nodes.retain(|node| node.name != name);
     }
 
-    /// Stops a node with `down`, and starts it with the flags that it remembers.
+    /// Stops a node with `down`, and restarts it with its saved flags.
     pub async fn restart(&mut self, name: &str) {
         self.node(name).run(&["down"]).await.ok();
         let mut command = self.internet.command(name, ORBWEAVE);
@@ -68,12 +68,12 @@ impl Fleet {
         command.arg("--dir").arg(node.dir.path()).arg("up");
         node.kill();
         node.spawn_command(command);
-        node.ready().await;
+        node.wait_until_ready().await;
     }
 
-    pub async fn all_alive(&self) {
+    pub async fn wait_until_all_alive(&self) {
         for node in &self.nodes {
-            until(&format!("{} sees all nodes", node.name), DEADLINE, async || {
+            wait_for(&format!("{} sees all nodes", node.name), DEADLINE, async || {
                 (node.get::<Status>("/v1/status").await.members.alive as usize == self.nodes.len())
                     .then_some(())
             })
@@ -86,15 +86,15 @@ impl Fleet {
         self.nodes[0].deploy(&manifest(name, guest, &format!("{spec}\nroute:\n  host: {name}.mesh"))).await;
     }
 
-    /// Deploys `on-NODE`, which runs on that node alone.
+    /// Deploys the service `on-NODE`, which runs only on `node`.
     pub async fn deploy_on(&self, node: &str) {
         self.deploy(&format!("on-{node}"), "hello-http", &format!("placement:\n  requires: [at={node}]"))
             .await;
     }
 
-    /// Repeats a request at a node's ingress until it succeeds. Returns the body.
+    /// Retries a request to a node's ingress until it succeeds, and returns the body.
     pub async fn request(&self, node: &str, service: &str) -> String {
-        until(&format!("{service} responds at {node}"), DEADLINE, async || {
+        wait_for(&format!("{service} responds at {node}"), DEADLINE, async || {
             let mut curl = tokio::process::Command::from(self.internet.command(node, "curl"));
             curl.args(["-sf", "-m", "1", "-H", &format!("Host: {service}.mesh"), "127.0.0.1:8080"]);
             let output = curl.output().await.unwrap();
@@ -105,7 +105,7 @@ impl Fleet {
 
     /// Runs a job with 2 MB of input on a node, and checks its result.
     pub async fn run_job_on(&self, node: &str) {
-        let (input, program) = (self.root.path().join("input"), component("hash-input"));
+        let (input, program) = (self.root.path().join("input"), component_path("hash-input"));
         std::fs::write(&input, node.repeat(2_000_000 / node.len())).unwrap();
         let sum = std::process::Command::new("sha256sum").arg(&input).output().unwrap().stdout;
         let (program, input, at) = (program.to_str().unwrap(), input.to_str().unwrap(), format!("at={node}"));
@@ -114,8 +114,8 @@ impl Fleet {
         assert!(output.contains(&*String::from_utf8_lossy(&sum[..64])), "{node}: {output}");
     }
 
-    /// The nodes that run a service, each by its own account.
-    pub async fn running(&self, service: &str) -> Vec<String> {
+    /// Returns the node name of each running replica of `service`, as each node reports its own.
+    pub async fn replica_nodes(&self, service: &str) -> Vec<String> {
         let mut running = Vec::new();
         for node in &self.nodes {
             let id = node.get::<Status>("/v1/status").await.node;
@@ -126,7 +126,8 @@ impl Fleet {
         running
     }
 
-    /// The path from one node to another as `orbweave nodes` shows it: `direct`, `tcp`, `via NAME` or `none`.
+    /// Returns the path from one node to another as `orbweave nodes` shows it: `direct`, `tcp`, `via NAME` or
+    /// `none`.
     pub async fn path(&self, from: &str, to: &str) -> String {
         let paths: Value = self.node(from).get("/v1/paths").await;
         let link = paths["peers"].as_array().unwrap().iter().find(|link| link["name"] == to);
@@ -137,20 +138,20 @@ impl Fleet {
         }
     }
 
-    /// Waits for a path that begins so, and returns it.
-    pub async fn takes(&self, from: &str, to: &str, expected: &str) -> String {
-        let what = format!("the path from {from} to {to} is {expected}");
-        until(&what, DEADLINE, async || {
+    /// Waits until the path between two nodes starts with `expected`, and returns the path.
+    pub async fn wait_for_path(&self, from: &str, to: &str, expected: &str) -> String {
+        let description = format!("the path from {from} to {to} is {expected}");
+        wait_for(&description, DEADLINE, async || {
             Some(self.path(from, to).await).filter(|path| path.starts_with(expected))
         })
         .await
     }
 }
 
-/// Prints how long something took; `--nocapture` shows it.
-pub async fn timed<T>(what: &str, work: impl Future<Output = T>) -> T {
+/// Awaits `work` and prints how long it took. Use `--nocapture` to see the output.
+pub async fn timed<T>(description: &str, work: impl Future<Output = T>) -> T {
     let started = Instant::now();
     let result = work.await;
-    println!("{what}: {:.1} s", started.elapsed().as_secs_f64());
+    println!("{description}: {:.1} s", started.elapsed().as_secs_f64());
     result
 }

@@ -1,12 +1,12 @@
-//! A small internet made of network namespaces: public hosts, cloud VMs, home routers and firewalls.
-//! Nothing touches the root namespace.
+//! Emulates a small internet with network namespaces: public hosts, cloud VMs, home routers and firewalls.
+//! The root namespace is never modified.
 
 use std::process::Command;
 
 /// The namespace that routes between all sites.
 const CORE: &str = "net";
 
-/// Its namespaces are deleted when it is dropped.
+/// An emulated internet. Its namespaces are deleted on drop.
 pub struct Internet {
     prefix: String,
     namespaces: Vec<String>,
@@ -15,14 +15,14 @@ pub struct Internet {
 /// How a router maps ports.
 #[derive(Clone, Copy)]
 pub enum Nat {
-    /// Keeps the port where it can.
+    /// Preserves the source port if possible.
     Home,
-    /// Draws a port for each destination.
+    /// Picks a random port for each destination.
     Symmetric,
 }
 
 impl Internet {
-    /// `None`, with a note, where the test does not run as root.
+    /// Creates the core namespace. Prints a notice and returns `None` if the test is not running as root.
     pub fn new(test: &str) -> Option<Self> {
         if !rustix::process::geteuid().is_root() {
             orbweave_golden::skip("root, to create network namespaces");
@@ -42,7 +42,7 @@ impl Internet {
         format!("{}-{host}", self.prefix)
     }
 
-    /// A command that runs on a host.
+    /// Returns a command that runs `program` on `host`.
     pub fn command(&self, host: &str, program: &str) -> Command {
         let mut command = Command::new("ip");
         command.args(["netns", "exec", &self.namespace(host), program]);
@@ -57,7 +57,7 @@ impl Internet {
         assert!(output.status.success(), "{host}: {script}: {}", String::from_utf8_lossy(&output.stderr));
     }
 
-    fn rules(&self, host: &str, chains: &str) {
+    fn add_rules(&self, host: &str, chains: &str) {
         self.sh(host, &format!("nft 'add table inet t; table inet t {{ {chains}; }}'"));
     }
 
@@ -87,61 +87,66 @@ impl Internet {
         self.sh(host, &format!("ip addr add {ip} dev eth0; {route}"));
     }
 
-    /// A host with public addresses.
-    pub fn public(&mut self, host: &str, ips: &[&str]) {
+    /// Adds a host with public addresses.
+    pub fn add_public_host(&mut self, host: &str, ips: &[&str]) {
         self.attach(host, CORE);
         ips.iter().for_each(|ip| self.add_address(host, ip));
     }
 
-    pub fn renumber(&self, host: &str, old: &str, new: &str) {
+    pub fn change_address(&self, host: &str, old: &str, new: &str) {
         self.sh(host, &format!("ip addr del {old}/32 dev eth0"));
         self.sh(CORE, &format!("ip route del {old}"));
         self.add_address(host, new);
     }
 
-    /// The host, at 10.0.0.2, and its router `HOST-gw` with the public address. All sites use that one private range.
-    fn site(&mut self, host: &str, ip: &str, chains: &str) {
+    /// Adds a host at 10.0.0.2 behind the router `HOST-gw`, which has the public address `ip`. All sites use
+    /// the same private range.
+    fn add_site(&mut self, host: &str, ip: &str, chains: &str) {
         let router = format!("{host}-gw");
-        self.public(&router, &[ip]);
+        self.add_public_host(&router, &[ip]);
         self.attach(host, &router);
         self.sh(&router, &format!("ip addr add 10.0.0.1/24 dev {host}"));
         self.sh(host, "ip addr add 10.0.0.2/24 dev eth0; ip route add default via 10.0.0.1");
-        self.rules(&router, chains);
+        self.add_rules(&router, chains);
     }
 
-    /// A VM behind 1:1 NAT with all ports open.
-    pub fn cloud(&mut self, host: &str, ip: &str) {
+    /// Adds a VM behind 1:1 NAT, with all ports open.
+    pub fn add_cloud_host(&mut self, host: &str, ip: &str) {
         let chains = format!(
             "chain out {{ type nat hook postrouting priority 100; oifname eth0 snat ip to {ip}; }}
             chain into {{ type nat hook prerouting priority -100; ip daddr {ip} dnat ip to 10.0.0.2; }}"
         );
-        self.site(host, ip, &chains);
+        self.add_site(host, ip, &chains);
     }
 
-    /// A host behind a router that lets in responses only.
-    pub fn home(&mut self, host: &str, ip: &str, nat: Nat) {
+    /// Adds a host behind a router that blocks incoming connections.
+    pub fn add_home_host(&mut self, host: &str, ip: &str, nat: Nat) {
         let mode = if matches!(nat, Nat::Symmetric) { "fully-random" } else { "" };
         let chains = format!(
             "chain out {{ type nat hook postrouting priority 100; oifname eth0 masquerade {mode}; }}
             chain own {{ type filter hook input priority 0; iifname eth0 ct state new drop; }}
             chain through {{ type filter hook forward priority 0; iifname eth0 ct state new drop; }}"
         );
-        self.site(host, ip, &chains);
+        self.add_site(host, ip, &chains);
     }
 
-    /// A host whose router lets only this TCP port out. Without a port, only the router itself gets out.
-    pub fn office(&mut self, host: &str, ip: &str, port: Option<u16>) {
-        self.home(host, ip, Nat::Home);
+    /// Adds a host whose router allows outgoing traffic only to the TCP port `port`. If `port` is `None`,
+    /// only the router itself can connect out.
+    pub fn add_office_host(&mut self, host: &str, ip: &str, port: Option<u16>) {
+        self.add_home_host(host, ip, Nat::Home);
         let allowed = port.map(|port| format!("oifname eth0 tcp dport {port} accept;")).unwrap_or_default();
-        self.rules(&format!("{host}-gw"), &format!("chain through {{ {allowed} oifname eth0 drop; }}"));
+        self.add_rules(&format!("{host}-gw"), &format!("chain through {{ {allowed} oifname eth0 drop; }}"));
     }
 
-    /// Opens or closes the mesh port on a home's router. Flows that exist stay.
+    /// Opens or closes the mesh port on a home router. Existing flows are not affected.
     pub fn forward_port(&self, host: &str, is_open: bool) {
         let router = format!("{host}-gw");
         if is_open {
             let rule = "iifname eth0 udp dport 8081 dnat ip to 10.0.0.2";
-            self.rules(&router, &format!("chain into {{ type nat hook prerouting priority -100; {rule}; }}"));
+            self.add_rules(
+                &router,
+                &format!("chain into {{ type nat hook prerouting priority -100; {rule}; }}"),
+            );
             self.sh(&router, "nft insert rule inet t through ct status dnat accept");
         } else {
             self.sh(&router, "nft flush chain inet t into");
@@ -151,7 +156,7 @@ impl Internet {
     /// Drops all packets between two public hosts or routers.
     pub fn cut(&self, a: &str, b: &str) {
         let rules = format!("iifname {a} oifname {b} drop; iifname {b} oifname {a} drop");
-        self.rules(CORE, &format!("chain cut {{ type filter hook forward priority 0; {rules}; }}"));
+        self.add_rules(CORE, &format!("chain cut {{ type filter hook forward priority 0; {rules}; }}"));
     }
 
     pub fn heal(&self) {

@@ -1,4 +1,4 @@
-//! A real browser: Chromium without a window, driven over its debugging pipe.
+//! Drives headless Chromium over its debugging pipe.
 
 use super::secs;
 use serde_json::{Value, json};
@@ -10,27 +10,27 @@ use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 use tokio::time::timeout;
 
-/// Where Chromium is, if it is not on the path.
-const SETTING: &str = "ORBWEAVE_CHROMIUM";
-/// Whatever a page is waited for comes by then, or never.
-const PATIENCE: Duration = secs(60);
+/// Environment variable with the path of Chromium, for machines where it is not on the PATH.
+const CHROMIUM_ENV_VAR: &str = "ORBWEAVE_CHROMIUM";
+/// Maximum time to wait for a response from the browser.
+const TIMEOUT: Duration = secs(60);
 
-/// One tab of a browser of its own.
+/// A browser process with one tab.
 pub struct Browser {
     input: ChildStdin,
     output: BufReader<ChildStdout>,
     session: Value,
     calls: u64,
-    /// Errors that the page did not catch, and what its policy forbade.
+    /// Uncaught exceptions and security policy violations of the page.
     pub errors: Vec<String>,
-    // Ended before its profile goes away.
+    // Declared first, so that the browser is killed before its profile is removed.
     _child: Child,
     _profile: TempDir,
 }
 
-/// The browser's program; none on a machine without, which CI must not be.
-fn chromium() -> Option<PathBuf> {
-    let named = std::env::var_os(SETTING).map(PathBuf::from);
+/// Returns the path of Chromium. If it is not installed, panics in CI and otherwise returns `None`.
+fn find_chromium() -> Option<PathBuf> {
+    let named = std::env::var_os(CHROMIUM_ENV_VAR).map(PathBuf::from);
     let found = named.or_else(|| {
         let path = std::env::var_os("PATH")?;
         let programs = ["chromium", "chromium-browser", "google-chrome"];
@@ -38,18 +38,18 @@ fn chromium() -> Option<PathBuf> {
     });
     if found.is_none() {
         orbweave_golden::skip(&format!(
-            "the Debian package chromium, or the path of a Chromium in {SETTING}"
+            "the Debian package chromium, or the path of a Chromium in {CHROMIUM_ENV_VAR}"
         ));
     }
     found
 }
 
 impl Browser {
-    /// Starts one, where there is any.
+    /// Starts a browser. Returns `None` if none is installed.
     pub async fn start() -> Option<Self> {
-        let program = chromium()?;
+        let program = find_chromium()?;
         let profile = tempfile::tempdir().unwrap();
-        // The pipe is at the numbers 3 and 4, which only a shell can say without unsafe code.
+        // The pipe uses file descriptors 3 and 4. A shell can set them up without unsafe code.
         let mut command = Command::new("sh");
         command.args(["-c", r#"exec "$@" 3<&0 4>&1 </dev/null >/dev/null 2>&1"#, "sh"]).arg(program);
         command.args(["--remote-debugging-pipe", "--headless", "--disable-gpu", "--disable-quic"]);
@@ -57,7 +57,7 @@ impl Browser {
         command.args(["--disable-sync", "--window-size=1440,900"]);
         command.arg(format!("--user-data-dir={}", profile.path().display()));
         if rustix::process::geteuid().is_root() {
-            // It refuses to start as root otherwise.
+            // Chromium otherwise refuses to start as root.
             command.arg("--no-sandbox");
         }
         let mut child =
@@ -80,7 +80,7 @@ impl Browser {
         Some(browser)
     }
 
-    /// Asks the browser for something.
+    /// Calls a DevTools protocol method and returns its result.
     pub async fn call(&mut self, method: &str, params: Value) -> Value {
         self.calls += 1;
         let id = self.calls;
@@ -89,27 +89,27 @@ impl Browser {
             message["sessionId"] = self.session.clone();
         }
         self.input.write_all(format!("{message}\0").as_bytes()).await.unwrap();
-        let answered = timeout(PATIENCE, async {
+        let response = timeout(TIMEOUT, async {
             loop {
-                let mut said = self.next().await;
-                if said["id"] == id {
-                    assert!(said["error"].is_null(), "{method}: {}", said["error"]);
-                    return said["result"].take();
+                let mut incoming = self.read_message().await;
+                if incoming["id"] == id {
+                    assert!(incoming["error"].is_null(), "{method}: {}", incoming["error"]);
+                    return incoming["result"].take();
                 }
-                self.note(&said);
+                self.record_error(&incoming);
             }
         });
-        answered.await.unwrap_or_else(|_| panic!("{method} {params}: no answer within {PATIENCE:?}"))
+        response.await.unwrap_or_else(|_| panic!("{method} {params}: no response within {TIMEOUT:?}"))
     }
 
-    async fn next(&mut self) -> Value {
+    async fn read_message(&mut self) -> Value {
         let mut bytes = Vec::new();
         self.output.read_until(0, &mut bytes).await.unwrap();
         assert_eq!(bytes.pop(), Some(0), "the browser ended");
         serde_json::from_slice(&bytes).unwrap()
     }
 
-    fn note(&mut self, event: &Value) {
+    fn record_error(&mut self, event: &Value) {
         let text = match event["method"].as_str() {
             Some("Runtime.exceptionThrown") => &event["params"]["exceptionDetails"],
             Some("Log.entryAdded") if event["params"]["entry"]["source"] == "security" => {
@@ -120,21 +120,21 @@ impl Browser {
         self.errors.push(text.to_string());
     }
 
-    /// Opens an address.
+    /// Navigates to `url`.
     pub async fn open(&mut self, url: &str) {
         self.call("Page.navigate", json!({ "url": url })).await;
     }
 
-    /// The value of an expression on the page, of a promise what it brings.
-    pub async fn value(&mut self, expression: &str) -> Value {
-        let asked = json!({ "expression": expression, "awaitPromise": true, "returnByValue": true });
-        let mut answer = self.call("Runtime.evaluate", asked).await;
-        assert!(answer["exceptionDetails"].is_null(), "{expression}: {}", answer["exceptionDetails"]);
-        answer["result"]["value"].take()
+    /// Evaluates a JavaScript expression on the page and returns its value, awaiting it if it is a promise.
+    pub async fn evaluate(&mut self, expression: &str) -> Value {
+        let params = json!({ "expression": expression, "awaitPromise": true, "returnByValue": true });
+        let mut response = self.call("Runtime.evaluate", params).await;
+        assert!(response["exceptionDetails"].is_null(), "{expression}: {}", response["exceptionDetails"]);
+        response["result"]["value"].take()
     }
 
-    /// Waits until an expression is true of the page: it is looked at after each change.
-    pub async fn until(&mut self, expression: &str) -> Value {
+    /// Waits until a JavaScript expression is truthy, re-evaluating it after each DOM change.
+    pub async fn wait_for(&mut self, expression: &str) -> Value {
         let waiting = format!(
             "new Promise((resolve) => {{
                const look = () => {{
@@ -148,6 +148,6 @@ impl Browser {
                look();
              }})"
         );
-        self.value(&waiting).await
+        self.evaluate(&waiting).await
     }
 }

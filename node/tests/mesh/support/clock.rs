@@ -1,9 +1,9 @@
-//! Nodes whose machine shows another time.
+//! Runs nodes with a fake system clock.
 
 use super::Node;
 use std::path::{Path, PathBuf};
 
-/// The library that shows a process another time; tests that need it say so where it is not there.
+/// Returns the path of libfaketime. Prints a skip notice and returns `None` if it is not installed.
 pub fn faketime() -> Option<PathBuf> {
     let found = ["x86_64", "aarch64"]
         .map(|arch| PathBuf::from(format!("/usr/lib/{arch}-linux-gnu/faketime/libfaketimeMT.so.1")));
@@ -14,12 +14,12 @@ pub fn faketime() -> Option<PathBuf> {
     found
 }
 
-/// Starts a node whose machine shows another time: so many seconds off, or `@` and a time in UTC.
-pub async fn up_at(node: &mut Node, faketime: &Path, time: &str) {
+/// Starts a node with a fake clock. `time` is an offset in seconds, or `@` followed by a UTC time.
+pub async fn up_with_fake_clock(node: &mut Node, faketime: &Path, time: &str) {
     let mut command = node.command(&[], &["up"]);
     command.args(["--listen", "127.0.0.1", "--no-mdns"]);
     command.env("LD_PRELOAD", faketime).env("FAKETIME", time).env("TZ", "UTC");
     command.env("FAKETIME_DONT_FAKE_MONOTONIC", "1");
     node.spawn_command(command);
-    node.ready().await;
+    node.wait_until_ready().await;
 }

@@ -1,56 +1,56 @@
-//! A mesh whose machines are added, replaced and lost, with the commands that an operator uses.
+//! Adds, replaces and removes the machines of a mesh, using the same commands as an operator.
 
-use super::{Mesh, Node, Said, secs, until};
+use super::{CommandOutput, Mesh, Node, secs, wait_for};
 use orbweave_node::api::types::{NodeState, NodeView};
 use serde_json::Value;
 use std::ops::{Index, IndexMut};
 use std::time::{Duration, Instant};
 
-/// Generous, because tests share the machine.
+/// Timeout for a change to take effect. It is generous because tests share the machine.
 pub const CHANGE_TIMEOUT: Duration = secs(120);
 const KEYS: [&str; 4] = ["operator.key", "publisher.key", "admission.key", "root.key"];
 
-/// Every node has all keys, so that any of them can be removed. Index it by a node's name.
+/// A mesh whose nodes are indexed by name. Every node has all keys, so any node can be removed.
 pub struct Fleet {
     pub mesh: Mesh,
 }
 
 impl Fleet {
-    /// A mesh of one node.
-    pub async fn found(name: &str, flags: &[&str]) -> Self {
+    /// Creates a mesh with one node.
+    pub async fn create(name: &str, flags: &[&str]) -> Self {
         Self { mesh: Mesh::start(&[(name, flags)]).await }
     }
 
-    /// The nodes that run.
+    /// Returns the running nodes.
     pub fn running(&self) -> impl Iterator<Item = &Node> {
         self.mesh.nodes.iter().filter(|node| node.pid() != 0)
     }
 
-    /// The running node that joined first.
+    /// Returns the running node that joined first.
     pub fn any(&self) -> &Node {
         self.running().next().unwrap()
     }
 
-    /// Adds a machine, and waits until the others know it.
+    /// Adds a node, and waits until it and the first running node see each other.
     pub async fn join(&mut self, name: &str, flags: &[&str]) {
         let issuer = self.any();
         let ticket = issuer.run(&["ticket", "create"]).await.ok();
         let mut node = Node::new(self.mesh.root.path(), name, flags);
         node.clock.clone_from(&issuer.clock);
         node.spawn(&["join", ticket.split_whitespace().last().unwrap(), "--name", name]);
-        node.ready().await;
+        node.wait_until_ready().await;
         for key in KEYS {
             std::fs::copy(issuer.dir.path().join(key), node.dir.path().join(key)).unwrap();
         }
         self.mesh.nodes.push(node);
-        self.until_seen(name).await;
+        self.wait_until_seen(name).await;
     }
 
     /// Waits until all running nodes see one another alive.
-    pub async fn until_connected(&self) {
-        for asked in self.running() {
-            until(&format!("{} sees all nodes", asked.name), CHANGE_TIMEOUT, async || {
-                let nodes: Vec<NodeView> = asked.get("/v1/nodes/everywhere").await;
+    pub async fn wait_until_connected(&self) {
+        for observer in self.running() {
+            wait_for(&format!("{} sees all nodes", observer.name), CHANGE_TIMEOUT, async || {
+                let nodes: Vec<NodeView> = observer.get("/v1/nodes/everywhere").await;
                 let is_alive =
                     |name: &str| nodes.iter().any(|n| n.name == name && n.state == NodeState::Alive);
                 self.running().all(|node| is_alive(&node.name)).then_some(())
@@ -59,22 +59,22 @@ impl Fleet {
         }
     }
 
-    /// Waits until the first running node and this one see each other alive.
-    pub async fn until_seen(&self, name: &str) {
+    /// Waits until the node `name` and the first other running node see each other alive.
+    pub async fn wait_until_seen(&self, name: &str) {
         let other = self.running().find(|node| node.name != name).unwrap();
-        for (asked, seen) in [(other, name), (&self[name], other.name.as_str())] {
-            until(&format!("{} sees {seen}", asked.name), CHANGE_TIMEOUT, async || {
-                let nodes: Vec<NodeView> = asked.get("/v1/nodes/everywhere").await;
+        for (observer, seen) in [(other, name), (&self[name], other.name.as_str())] {
+            wait_for(&format!("{} sees {seen}", observer.name), CHANGE_TIMEOUT, async || {
+                let nodes: Vec<NodeView> = observer.get("/v1/nodes/everywhere").await;
                 nodes.iter().any(|node| node.name == seen && node.state == NodeState::Alive).then_some(())
             })
             .await;
         }
     }
 
-    /// Runs `drain --wait` on another node, if one runs.
-    pub async fn drain(&self, name: &str, flags: &[&str]) -> Said {
-        let asked = self.running().find(|node| node.name != name).unwrap_or(&self[name]);
-        asked.run(&[&["drain", name, "--wait", "--timeout", "2m"], flags].concat()).await
+    /// Runs `drain --wait` for the node `name`, from another node if one is running.
+    pub async fn drain(&self, name: &str, flags: &[&str]) -> CommandOutput {
+        let caller = self.running().find(|node| node.name != name).unwrap_or(&self[name]);
+        caller.run(&[&["drain", name, "--wait", "--timeout", "2m"], flags].concat()).await
     }
 
     /// Stops a node cleanly.
@@ -89,13 +89,14 @@ impl Fleet {
         std::fs::remove_dir_all(self[name].dir.path()).unwrap();
     }
 
-    /// The output of `voters -o json`.
+    /// Returns the output of `voters -o json`.
     pub async fn voters(&self, workload: &str) -> Value {
         self.any().run(&["voters", workload, "-o", "json"]).await.json()
     }
 
-    /// Waits for three ready voters, all running and not being changed. Returns their sorted names.
-    pub async fn three_copies(&self, workload: &str) -> Vec<String> {
+    /// Waits until `workload` has three ready, running voters and no change is in progress. Returns their
+    /// sorted names.
+    pub async fn wait_for_three_copies(&self, workload: &str) -> Vec<String> {
         let started = Instant::now();
         loop {
             let voters = self.voters(workload).await;

@@ -1,4 +1,5 @@
-//! The keys of a mesh's founder, to sign what the command line would not.
+//! Signs releases and records with the founder's keys, including ones that the command line would refuse to
+//! sign.
 
 use super::{component_bytes, now_ms};
 use orbweave_core::workload::{Route, WorkloadSpec};
@@ -12,7 +13,7 @@ use std::time::Duration;
 
 const HOUR: Duration = Duration::from_secs(3_600);
 
-/// Whoever may publish and operate.
+/// The publisher and operator keys of a mesh.
 pub struct Keys {
     pub mesh: MeshId,
     pub publisher: SecretKey,
@@ -20,8 +21,8 @@ pub struct Keys {
 }
 
 impl Keys {
-    /// The keys in the founder's directory.
-    pub async fn of(founder: &super::Node) -> Self {
+    /// Reads the keys from the founder's state directory.
+    pub async fn load(founder: &super::Node) -> Self {
         let status: Status = founder.get("/v1/status").await;
         Self {
             mesh: status.mesh,
@@ -30,7 +31,7 @@ impl Keys {
         }
     }
 
-    /// What an honest publisher says of these bytes.
+    /// Returns a valid release statement for `component`.
     pub fn statement(&self, name: &str, component: &[u8]) -> ReleaseStatement {
         let now = Wall(now_ms());
         ReleaseStatement {
@@ -49,12 +50,12 @@ impl Keys {
         }
     }
 
-    /// A signed release of a guest.
+    /// Returns a signed release of the component `guest`.
     pub fn release(&self, name: &str, guest: &str) -> Vec<u8> {
         self.statement(name, &component_bytes(guest)).sign(&self.publisher)
     }
 
-    /// One replica of a release, reached under `NAME.mesh`.
+    /// Returns a specification for one replica of `release`, reachable at `NAME.mesh`.
     pub fn spec(&self, generation: u64, release: Vec<u8>) -> WorkloadSpec {
         let route = Route { host: None, path: None, idempotent: true, deadline_ms: 10_000 };
         WorkloadSpec {
@@ -68,12 +69,12 @@ impl Keys {
         }
     }
 
-    /// The record that says so, as of now.
+    /// Returns a signed workload record for `spec`, with the current time.
     pub fn record(&self, name: &str, spec: &WorkloadSpec) -> Vec<u8> {
         self.record_at(name, spec, Hlc { wall: Wall(now_ms()), count: 0 })
     }
 
-    /// The record that says so.
+    /// Returns a signed workload record for `spec`, with the timestamp `hlc`.
     pub fn record_at(&self, name: &str, spec: &WorkloadSpec, hlc: Hlc) -> Vec<u8> {
         Record::sign(&self.operator, self.mesh, RecordKind::WORKLOAD, name, hlc, spec.encode())
     }

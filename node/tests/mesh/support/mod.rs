@@ -1,4 +1,4 @@
-//! What the tests have in common: processes, requests, signed records, and waiting.
+//! Shared test helpers for node processes, HTTP requests, signed records and polling.
 
 mod bomb;
 mod browser;
@@ -15,14 +15,17 @@ mod writes;
 
 pub use bomb::compile_bomb;
 pub use browser::Browser;
-pub use clock::{faketime, up_at};
+pub use clock::{faketime, up_with_fake_clock};
 pub use fleet::{CHANGE_TIMEOUT, Fleet};
 pub use keys::Keys;
 pub use load::Load;
-pub use node::{Mesh, Node, ORBWEAVE, Said, damage};
+pub use node::{CommandOutput, Mesh, Node, ORBWEAVE, corrupt_file};
 pub use routes::ROUTES;
 pub use servers::{PASSWORD, Server};
-pub use web::{Web, web, web_announced, web_chunked, web_form, web_method, web_put};
+pub use web::{
+    HttpResponse, http_expect_continue, http_post_chunked, http_post_form, http_put, http_request,
+    http_with_method,
+};
 pub use writes::{Service, Writes};
 
 use std::path::PathBuf;
@@ -30,42 +33,46 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::Instant;
 
-/// Between two looks at what is waited for.
-const PAUSE: Duration = Duration::from_millis(20);
-/// Meshes that run at once: more would measure the machine.
-const MESHES: usize = 2;
+/// Interval between two checks of an awaited condition.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// Maximum number of meshes that run concurrently. With more, the results would depend on the machine's load.
+const CONCURRENT_MESHES_MAX: usize = 2;
 
-static TURNS: Semaphore = Semaphore::const_new(MESHES);
+static MESH_PERMITS: Semaphore = Semaphore::const_new(CONCURRENT_MESHES_MAX);
 
-/// A turn among the tests of this binary.
-pub async fn turn() -> SemaphorePermit<'static> {
-    TURNS.acquire().await.unwrap()
+/// Waits for a permit to run a mesh alongside the other tests of this binary.
+pub async fn acquire_permit() -> SemaphorePermit<'static> {
+    MESH_PERMITS.acquire().await.unwrap()
 }
 
-/// The machine for this test alone, as far as this binary goes.
-pub async fn turn_alone() -> SemaphorePermit<'static> {
-    TURNS.acquire_many(MESHES as u32).await.unwrap()
+/// Acquires all permits, so that no other test of this binary runs a mesh concurrently.
+pub async fn acquire_all_permits() -> SemaphorePermit<'static> {
+    MESH_PERMITS.acquire_many(CONCURRENT_MESHES_MAX as u32).await.unwrap()
 }
 
-/// Waits until `look` finds what it looks for.
-pub async fn until<T>(what: &str, within: Duration, mut look: impl AsyncFnMut() -> Option<T>) -> T {
-    let begun = Instant::now();
+/// Polls `check` until it returns `Some`, and returns the value. Panics with `description` after `timeout`.
+pub async fn wait_for<T>(
+    description: &str,
+    timeout: Duration,
+    mut check: impl AsyncFnMut() -> Option<T>,
+) -> T {
+    let started = Instant::now();
     loop {
-        if let Some(found) = look().await {
+        if let Some(found) = check().await {
             return found;
         }
-        assert!(begun.elapsed() < within, "{what}: not within {within:?}");
-        tokio::time::sleep(PAUSE).await;
+        assert!(started.elapsed() < timeout, "{description}: timed out after {timeout:?}");
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
-/// Milliseconds since 1970.
+/// Returns the current Unix time in milliseconds.
 pub fn now_ms() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis() as u64
 }
 
-/// Whether tests may take minutes: `.ci/night` says so.
-pub fn by_night() -> bool {
+/// Returns whether this is the nightly run (`.ci/night`), in which tests may take minutes.
+pub fn is_nightly() -> bool {
     std::env::var_os("ORBWEAVE_NIGHT").is_some()
 }
 
@@ -74,24 +81,25 @@ pub fn released_program() -> PathBuf {
     std::env::var_os("ORBWEAVE_RELEASED").expect("set ORBWEAVE_RELEASED to the program of a release").into()
 }
 
-/// So many seconds.
+/// Returns a duration of `n` seconds.
 pub const fn secs(n: u64) -> Duration {
     Duration::from_secs(n)
 }
 
-/// A guest component by name.
-pub fn component(name: &str) -> PathBuf {
+/// Returns the path of the guest component `name`.
+pub fn component_path(name: &str) -> PathBuf {
     let dist = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../components/dist");
     dist.join(format!("{name}.wasm"))
 }
 
-/// A guest for WASI 0.3, of the runtime's own tests.
+/// Returns the path of a WASI 0.3 guest from the runtime's own tests.
 pub fn async_guest(name: &str) -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join(format!("wasm/tests/guests/built/{name}.wasm"))
 }
 
-/// What the guest `write-output` writes: its first lines say how.
-pub fn written(bytes: u64, kind: &str) -> Vec<u8> {
+/// Returns the output that the `write-output` guest produces for `bytes` and `kind`. The guest's module
+/// comment describes the formats.
+pub fn expected_guest_output(bytes: u64, kind: &str) -> Vec<u8> {
     let letter = |i: u64| b'a' + (i / 64 % 26) as u8;
     let byte = |i: u64| match kind {
         "lines" if (i + 1).is_multiple_of(64) => b'\n',
@@ -101,25 +109,25 @@ pub fn written(bytes: u64, kind: &str) -> Vec<u8> {
     (0..bytes).map(byte).collect()
 }
 
-/// Its bytes.
+/// Returns the bytes of the guest component `name`.
 pub fn component_bytes(name: &str) -> Vec<u8> {
-    std::fs::read(component(name)).unwrap()
+    std::fs::read(component_path(name)).unwrap()
 }
 
-/// A manifest; `spec` holds what follows the component, at no indentation.
+/// Returns a service manifest. `spec` holds the unindented fields that follow the component.
 pub fn manifest(name: &str, component_name: &str, spec: &str) -> String {
     let indented: String = spec.lines().map(|line| format!("  {line}\n")).collect();
     format!(
         "apiVersion: orbweave.dev/v1alpha1\nkind: Service\nmetadata:\n  name: {name}\nspec:\n  \
          component: {}\n  version: 1.0.0\n{indented}",
-        component(component_name).display()
+        component_path(component_name).display()
     )
 }
 
-/// Pseudo-random numbers from a seed (SplitMix64).
-pub struct Dice(pub u64);
+/// A seeded pseudo-random number generator (SplitMix64).
+pub struct SeededRng(pub u64);
 
-impl Dice {
+impl SeededRng {
     pub fn below(&mut self, n: u64) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut z = self.0;

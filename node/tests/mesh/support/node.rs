@@ -1,6 +1,6 @@
-//! Node processes: started, asked, killed, and never left behind.
+//! Starts, queries and kills node processes, and ensures that none outlives its test.
 
-use super::{ports, secs, until, web};
+use super::{http_request, ports, secs, wait_for};
 use orbweave_model::NodeId;
 use orbweave_node::api::types::{InstanceView, Phase, Status, TicketRequest, TicketResponse};
 use orbweave_node::api::{Client, ClientError, event::Event};
@@ -16,33 +16,33 @@ use tempfile::TempDir;
 
 /// The binary under test.
 pub const ORBWEAVE: &str = env!("CARGO_BIN_EXE_orbweave");
-/// A node that does not answer by then is broken.
+/// Maximum time for a starting node to respond.
 const START_TIME_MAX: Duration = secs(30);
-/// A command that does not end by then hangs.
+/// Maximum run time of a command, after which it is considered hung.
 const COMMAND_TIME_MAX: Duration = secs(900);
-/// Lines of a node's log that a failed test shows.
+/// Number of lines of a node's log that a failed test prints.
 const LOG_LINES_SHOWN: usize = 40;
 
-/// What a command said, and how it ended.
+/// Exit code and output of a command.
 #[derive(Debug)]
-pub struct Said {
+pub struct CommandOutput {
     pub code: Option<i32>,
-    pub out: String,
-    pub err: String,
+    pub stdout: String,
+    pub stderr: String,
 }
 
-impl Said {
-    /// Its standard output, if it succeeded.
+impl CommandOutput {
+    /// Asserts that the command succeeded, and returns its standard output.
     pub fn ok(self) -> String {
-        assert_eq!(self.code, Some(0), "{}\n{}", self.err, self.out);
-        self.out
+        assert_eq!(self.code, Some(0), "{}\n{}", self.stderr, self.stdout);
+        self.stdout
     }
 
-    /// Its complaint, if it failed with an error and not with a panic.
+    /// Asserts that the command failed without panicking, and returns its standard error.
     pub fn failed(self) -> String {
-        assert!(matches!(self.code, Some(1 | 2)), "{:?}\n{}\n{}", self.code, self.err, self.out);
-        assert!(!self.err.contains("panicked"), "{}", self.err);
-        self.err
+        assert!(matches!(self.code, Some(1 | 2)), "{:?}\n{}\n{}", self.code, self.stderr, self.stdout);
+        assert!(!self.stderr.contains("panicked"), "{}", self.stderr);
+        self.stderr
     }
 
     pub fn json<T: DeserializeOwned>(self) -> T {
@@ -51,23 +51,24 @@ impl Said {
     }
 }
 
-/// One node.
+/// A node under test, with its state directory and process.
 pub struct Node {
     pub name: String,
-    /// What it runs, and what commands on its directory do.
+    /// The binary used for the node and for commands on its state directory.
     pub program: PathBuf,
     pub dir: StateDir,
     pub port: u16,
     pub client: Client,
     pub flags: Vec<String>,
-    /// The library of libfaketime, and the seconds by which it shifts the clock of the node and its commands.
+    /// Path of libfaketime, and the offset in seconds that it applies to the clock of the node and its
+    /// commands.
     pub clock: Option<(PathBuf, i64)>,
     log: PathBuf,
     child: Option<Child>,
 }
 
 impl Node {
-    /// A node that does not run yet, with a directory below `root`.
+    /// Prepares a node with a state directory under `root`, without starting it.
     pub fn new(root: &Path, name: &str, flags: &[&str]) -> Self {
         let dir = StateDir::locate(Some(root.join(name))).unwrap();
         Self {
@@ -75,7 +76,7 @@ impl Node {
             program: ORBWEAVE.into(),
             client: Client::new(&dir),
             dir,
-            port: ports::four(),
+            port: ports::allocate_four(),
             flags: flags.iter().map(|&flag| flag.to_owned()).collect(),
             clock: None,
             log: root.join(format!("{name}.log")),
@@ -83,7 +84,7 @@ impl Node {
         }
     }
 
-    /// The cache of a user who runs the nodes of this mesh and no others.
+    /// Returns the `XDG_CACHE_HOME` directory, which only the nodes of this mesh share.
     fn cache_home(&self) -> PathBuf {
         self.log.with_file_name("cache")
     }
@@ -97,23 +98,23 @@ impl Node {
         ]
     }
 
-    /// Where these nodes share compiled components.
+    /// Returns the directory in which the nodes of this mesh share compiled components.
     pub fn cache(&self) -> PathBuf {
         self.cache_home().join("orbweave/compiled")
     }
 
-    /// Runs a command on its directory.
-    pub async fn run(&self, args: &[&str]) -> Said {
-        let output = self.output_of(args).await;
-        Said {
+    /// Runs an `orbweave` command on the node's state directory.
+    pub async fn run(&self, args: &[&str]) -> CommandOutput {
+        let output = self.run_raw(args).await;
+        CommandOutput {
             code: output.status.code(),
-            out: String::from_utf8_lossy(&output.stdout).into_owned(),
-            err: String::from_utf8_lossy(&output.stderr).into_owned(),
+            stdout: String::from_utf8_lossy(&output.stdout).into_owned(),
+            stderr: String::from_utf8_lossy(&output.stderr).into_owned(),
         }
     }
 
-    /// The same where what it prints may be no text.
-    pub async fn output_of(&self, args: &[&str]) -> Output {
+    /// Like `run`, but returns the raw output, which need not be text.
+    pub async fn run_raw(&self, args: &[&str]) -> Output {
         let mut command = tokio::process::Command::new(&self.program);
         command.arg("--dir").arg(self.dir.path()).args(args);
         command.env_remove("ORBWEAVE_DIR").env_remove("ORBWEAVE_ADMIN").stdin(Stdio::null());
@@ -123,7 +124,7 @@ impl Node {
         output.unwrap_or_else(|_| panic!("orbweave {args:?} hangs")).unwrap()
     }
 
-    /// Deploys a manifest and waits until it runs.
+    /// Deploys a manifest and waits until the workload is running.
     pub async fn deploy(&self, manifest: &str) {
         let name = manifest.lines().find_map(|line| line.strip_prefix("  name: ")).unwrap();
         let file = self.dir.path().join(format!("{name}.yaml"));
@@ -138,23 +139,24 @@ impl Node {
         self.run(&["secret", "set", name, "--file", file.path().to_str().unwrap()]).await.ok();
     }
 
-    /// How to run it in the foreground, by `wrapper` if there is one, with `first` as the command.
-    pub fn command(&self, wrapper: &[&str], first: &[&str]) -> Command {
-        let mut words = wrapper.iter().map(OsStr::new).chain([self.program.as_os_str()]);
-        let mut command = Command::new(words.next().unwrap());
-        command.args(words).arg("--dir").arg(self.dir.path()).args(first);
+    /// Builds a command that runs the node with the subcommand `args`, under the program `wrapper` if that is
+    /// not empty.
+    pub fn command(&self, wrapper: &[&str], args: &[&str]) -> Command {
+        let mut argv = wrapper.iter().map(OsStr::new).chain([self.program.as_os_str()]);
+        let mut command = Command::new(argv.next().unwrap());
+        command.args(argv).arg("--dir").arg(self.dir.path()).args(args);
         command.arg(format!("--port={}", self.port)).args(&self.flags);
         command
     }
 
-    /// Starts `first` (`up`, or `join` with a ticket) in the foreground.
-    pub fn spawn(&mut self, first: &[&str]) {
-        let mut command = self.command(&[], first);
+    /// Starts the node in the foreground with the subcommand `args`: `up`, or `join` with a ticket.
+    pub fn spawn(&mut self, args: &[&str]) {
+        let mut command = self.command(&[], args);
         command.args(["--listen", "127.0.0.1", "--no-mdns"]);
         self.spawn_command(command);
     }
 
-    /// Starts it by a command of the test's own.
+    /// Starts the node with a custom command.
     pub fn spawn_command(&mut self, mut command: Command) {
         assert!(self.child.is_none(), "{} runs already", self.name);
         let log = OpenOptions::new().create(true).append(true).open(&self.log).unwrap();
@@ -164,39 +166,39 @@ impl Node {
         self.child = Some(command.spawn().unwrap());
     }
 
-    /// Its process; 0 while it does not run.
+    /// Returns the node's process ID, or 0 if it is not running.
     pub fn pid(&self) -> u32 {
         self.child.as_ref().map_or(0, Child::id)
     }
 
-    /// Waits until it answers.
-    pub async fn ready(&mut self) -> Status {
+    /// Waits until the node's admin API responds, and returns its status.
+    pub async fn wait_until_ready(&mut self) -> Status {
         let Self { child, client, name, .. } = self;
-        until(&format!("an answer of {name}"), START_TIME_MAX, async || {
-            if let Some(ended) = child.as_mut().and_then(|c| c.try_wait().ok()?) {
-                panic!("{name} ended by itself: {ended}");
+        wait_for(&format!("a response from {name}"), START_TIME_MAX, async || {
+            if let Some(exit_status) = child.as_mut().and_then(|c| c.try_wait().ok()?) {
+                panic!("{name} exited unexpectedly: {exit_status}");
             }
             client.get::<Status>("/v1/status").await.ok()
         })
         .await
     }
 
-    /// Starts it again, or for the first time, and waits until it answers.
+    /// Starts or restarts the node, and waits until it responds.
     pub async fn up(&mut self) -> Status {
         self.spawn(&["up"]);
-        self.ready().await
+        self.wait_until_ready().await
     }
 
-    /// Waits until it ended by itself with an error, and gives what it wrote.
-    pub async fn ends(&mut self, within: Duration) -> String {
+    /// Waits until the node exits on its own with status 1, and returns its log.
+    pub async fn wait_for_error_exit(&mut self, timeout: Duration) -> String {
         let child = self.child.as_mut().unwrap();
-        let ended = until("its end", within, async || child.try_wait().unwrap()).await;
-        assert_eq!(ended.code(), Some(1), "{ended}");
+        let exit_status = wait_for("the node exits", timeout, async || child.try_wait().unwrap()).await;
+        assert_eq!(exit_status.code(), Some(1), "{exit_status}");
         self.child = None;
         std::fs::read_to_string(&self.log).unwrap()
     }
 
-    /// Kills it without warning (SIGKILL).
+    /// Kills the node with SIGKILL.
     pub fn kill(&mut self) {
         if let Some(mut child) = self.child.take() {
             child.kill().unwrap();
@@ -204,22 +206,22 @@ impl Node {
         }
     }
 
-    /// Asks its admin API.
+    /// Sends a GET request to the node's admin API, and panics if it fails.
     pub async fn get<T: DeserializeOwned>(&self, path: &str) -> T {
         self.client.get(path).await.unwrap_or_else(|e| panic!("{}: GET {path}: {e}", self.name))
     }
 
-    /// Hands in a record: nothing, or the error that the node gives.
+    /// Submits a record. Returns the node's error if the record is rejected.
     pub async fn submit(&self, record: Vec<u8>) -> Result<(), String> {
-        said(self.client.post_bytes("/v1/records", record.into()).await.map(drop))
+        format_rejection(self.client.post_bytes("/v1/records", record.into()).await.map(drop))
     }
 
-    /// Hands in a component.
+    /// Uploads a component.
     pub async fn upload(&self, component: &[u8]) -> Result<(), String> {
-        said(self.client.post_bytes("/v1/blobs", component.to_vec().into()).await.map(drop))
+        format_rejection(self.client.post_bytes("/v1/blobs", component.to_vec().into()).await.map(drop))
     }
 
-    /// What happened on it, oldest first.
+    /// Returns the node's events, oldest first.
     pub async fn events(&self) -> Vec<Event> {
         let Ok(mut lines) = self.client.lines("/v1/events?follow=false").await else { return Vec::new() };
         let mut events = Vec::new();
@@ -229,7 +231,7 @@ impl Node {
         events
     }
 
-    /// The nodes that run this workload, in its view.
+    /// Returns the sorted node IDs of the running replicas of `workload`, as seen by this node.
     pub async fn holders(&self, workload: &str) -> Vec<NodeId> {
         let instances: Vec<InstanceView> = self.client.get("/v1/instances").await.unwrap_or_default();
         let running = |i: &InstanceView| i.workload.as_str() == workload && i.phase == Phase::Running;
@@ -238,26 +240,26 @@ impl Node {
         holders
     }
 
-    /// Where its ingress listens.
+    /// Returns the address of the node's ingress.
     pub fn ingress(&self) -> SocketAddr {
         (Ipv4Addr::LOCALHOST, self.port).into()
     }
 
-    /// Waits until a request for this host is answered, and gives the answer's text.
-    pub async fn answers(&self, host: &str, within: Duration) -> String {
-        let what = format!("an answer of {host} through {}", self.name);
-        until(&what, within, async || {
-            let answer = web(self.ingress(), host, "/", "").await.ok()?;
-            answer.status.is_success().then(|| answer.text())
+    /// Waits until a request for `host` succeeds, and returns the response body.
+    pub async fn wait_for_response(&self, host: &str, timeout: Duration) -> String {
+        let description = format!("a response from {host} through {}", self.name);
+        wait_for(&description, timeout, async || {
+            let response = http_request(self.ingress(), host, "/", "").await.ok()?;
+            response.status.is_success().then(|| response.text())
         })
         .await
     }
 }
 
-fn said(answer: Result<(), ClientError>) -> Result<(), String> {
-    match answer {
+fn format_rejection(result: Result<(), ClientError>) -> Result<(), String> {
+    match result {
         Err(ClientError::Refused(refused)) => Err(format!("{}: {refused}", refused.status.as_u16())),
-        Err(broken) => panic!("{broken}"),
+        Err(error) => panic!("{error}"),
         Ok(()) => Ok(()),
     }
 }
@@ -265,7 +267,7 @@ fn said(answer: Result<(), ClientError>) -> Result<(), String> {
 impl Drop for Node {
     fn drop(&mut self) {
         self.kill();
-        // One that was started in the background.
+        // Also kill a node that was started in the background.
         if let Some(pid) = self.dir.running_pid().filter(|_| self.dir.socket().exists()) {
             let pid = i32::try_from(pid).ok().and_then(rustix::process::Pid::from_raw);
             let runs =
@@ -285,31 +287,31 @@ impl Drop for Node {
     }
 }
 
-/// Several nodes of one mesh, the founder first.
+/// The nodes of one mesh. The first node is the founder.
 pub struct Mesh {
     pub nodes: Vec<Node>,
-    // Removed after the processes were killed.
+    // Declared last, so that the directory is removed after the processes are killed.
     pub root: TempDir,
 }
 
 impl Mesh {
-    /// Directories and ports; nothing runs.
+    /// Allocates directories and ports without starting any node.
     pub fn prepare(nodes: &[(&str, &[&str])]) -> Self {
         let root = tempfile::Builder::new().prefix("orbweave-test-").tempdir().unwrap();
         let nodes = nodes.iter().map(|(name, flags)| Node::new(root.path(), name, flags)).collect();
         Self { nodes, root }
     }
 
-    /// Founds a mesh on the first node, lets the others join, waits until all see all.
+    /// Creates a mesh on the first node, joins the other nodes, and waits until all see each other.
     pub async fn start(nodes: &[(&str, &[&str])]) -> Self {
         let mut mesh = Self::prepare(nodes);
-        mesh.found_and_join().await;
+        mesh.init_and_join().await;
         mesh
     }
 
-    /// The same on nodes that were prepared.
-    pub async fn found_and_join(&mut self) {
-        self.found().await;
+    /// Like `start`, for nodes that have already been prepared.
+    pub async fn init_and_join(&mut self) {
+        self.init().await;
         if self.nodes.len() > 1 {
             let ticket = self.ticket(self.nodes.len() as u32 - 1, secs(600)).await;
             for node in &mut self.nodes[1..] {
@@ -317,39 +319,39 @@ impl Mesh {
                 node.spawn(&["join", &ticket, "--name", &name]);
             }
             for node in &mut self.nodes[1..] {
-                node.ready().await;
+                node.wait_until_ready().await;
             }
-            self.all_see_all(secs(60)).await;
+            self.wait_until_connected(secs(60)).await;
         }
     }
 
-    /// Lets a node in that was prepared.
+    /// Joins the prepared node at `index` to the mesh.
     pub async fn join(&mut self, index: usize) {
         let (ticket, node) = (self.ticket(1, secs(600)).await, &mut self.nodes[index]);
         node.spawn(&["join", &ticket, "--name", &node.name.clone()]);
-        node.ready().await;
+        node.wait_until_ready().await;
     }
 
-    /// Founds the mesh and starts its first node.
-    pub async fn found(&mut self) {
-        let first = &mut self.nodes[0];
-        let name = first.name.clone();
-        first.run(&["init", "test", "--name", &name]).await.ok();
-        first.up().await;
+    /// Creates the mesh and starts its first node.
+    pub async fn init(&mut self) {
+        let args = &mut self.nodes[0];
+        let name = args.name.clone();
+        args.run(&["init", "test", "--name", &name]).await.ok();
+        args.up().await;
     }
 
-    /// A ticket of the founder's.
+    /// Creates a ticket on the founder.
     pub async fn ticket(&self, uses: u32, ttl: Duration) -> String {
         let request = TicketRequest { uses, ttl_ms: ttl.as_millis() as u64 };
-        let made: TicketResponse = self.nodes[0].client.post("/v1/tickets", &request).await.unwrap();
-        made.ticket
+        let response: TicketResponse = self.nodes[0].client.post("/v1/tickets", &request).await.unwrap();
+        response.ticket
     }
 
-    /// Waits until every node that runs sees every other alive.
-    pub async fn all_see_all(&self, within: Duration) {
+    /// Waits until all running nodes see each other alive.
+    pub async fn wait_until_connected(&self, timeout: Duration) {
         let running: Vec<&Node> = self.nodes.iter().filter(|n| n.child.is_some()).collect();
         for node in &running {
-            until(&format!("{} sees all", node.name), within, async || {
+            wait_for(&format!("{} sees all", node.name), timeout, async || {
                 let status: Status = node.client.get("/v1/status").await.ok()?;
                 (status.members.alive as usize >= running.len()).then_some(())
             })
@@ -357,7 +359,7 @@ impl Mesh {
         }
     }
 
-    /// The ids of the nodes, in order.
+    /// Returns the IDs of the nodes, in order.
     pub async fn ids(&self) -> Vec<NodeId> {
         let mut ids = Vec::new();
         for node in &self.nodes {
@@ -366,12 +368,18 @@ impl Mesh {
         ids
     }
 
-    /// Waits until every running node sees `workload` run on exactly `replicas` nodes of
+    /// Waits until every running node sees exactly `replicas` running replicas of `workload`, all on nodes in
     /// `among`.
-    pub async fn settled(&self, workload: &str, replicas: usize, among: &[NodeId], within: Duration) {
+    pub async fn wait_for_replicas(
+        &self,
+        workload: &str,
+        replicas: usize,
+        among: &[NodeId],
+        timeout: Duration,
+    ) {
         for node in self.nodes.iter().filter(|n| n.child.is_some()) {
-            let what = format!("{} sees {replicas} replicas of {workload}", node.name);
-            until(&what, within, async || {
+            let description = format!("{} sees {replicas} replicas of {workload}", node.name);
+            wait_for(&description, timeout, async || {
                 let holders = node.holders(workload).await;
                 (holders.len() == replicas && holders.iter().all(|h| among.contains(h))).then_some(())
             })
@@ -380,8 +388,8 @@ impl Mesh {
     }
 }
 
-/// Changes bytes in the middle of a file.
-pub fn damage(path: &Path) {
+/// Flips one bit in the middle of a file.
+pub fn corrupt_file(path: &Path) {
     let mut bytes = std::fs::read(path).unwrap();
     let middle = bytes.len() / 2;
     bytes[middle] ^= 1;

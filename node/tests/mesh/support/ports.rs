@@ -1,4 +1,4 @@
-//! Free ranges of ports, below those that the system hands out itself.
+//! Allocates ranges of free ports below the system's ephemeral range.
 
 use std::net::{Ipv4Addr, TcpListener, UdpSocket};
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
@@ -7,16 +7,16 @@ const FIRST: u32 = 20_000;
 const END: u32 = 32_000;
 const PER_NODE: u32 = 4;
 
-/// The next range of this process; processes begin at different places.
+/// Index of this process's next range, relative to a starting point that differs between processes.
 static NEXT: AtomicU32 = AtomicU32::new(0);
 
-/// The first of four free ports that no other test of this binary was given.
-pub fn four() -> u16 {
+/// Returns the first of four consecutive free ports that no other test of this binary has been given.
+pub fn allocate_four() -> u16 {
     let ranges = (END - FIRST) / PER_NODE;
-    let begin = std::process::id().wrapping_mul(2_654_435_761) % ranges;
+    let offset = std::process::id().wrapping_mul(2_654_435_761) % ranges;
     for _ in 0..ranges {
-        let place = (begin + NEXT.fetch_add(1, Relaxed)) % ranges;
-        let first = u16::try_from(FIRST + place * PER_NODE).unwrap();
+        let index = (offset + NEXT.fetch_add(1, Relaxed)) % ranges;
+        let first = u16::try_from(FIRST + index * PER_NODE).unwrap();
         if (first..first + 4).all(is_free) {
             return first;
         }

@@ -1,16 +1,17 @@
-//! The four ways of a request: through the node that runs its guest and through another, on a route that may be
-//! repeated and on one that may not.
+//! Sets up the four paths of a request: through the node that runs the guest or through another node, and on
+//! an idempotent or a non-idempotent route.
 
-use super::{Mesh, secs, until, web};
+use super::{Mesh, http_request, secs, wait_for};
 use orbweave_node::ingress::REPLICA_HEADER;
 use std::path::Path;
 
-/// The hosts of the idempotent route and of the other. Their workloads are named as they begin.
+/// Hosts of the idempotent and the non-idempotent route. Each workload is named after the first label of its
+/// host.
 pub const ROUTES: [&str; 2] = ["again.mesh", "once.mesh"];
 
 impl Mesh {
-    /// Two nodes with these flags, the second of which runs the guest on both [`ROUTES`]. `spec` is one more line of
-    /// each manifest, and `route` one more field of its route.
+    /// Starts two nodes with `flags`, the second of which runs `guest` on both [`ROUTES`]. `spec` is an extra
+    /// line for each manifest, and `route` is an extra field for its route.
     pub async fn with_both_routes(guest: &Path, flags: &[&str], spec: &str, route: &str) -> Self {
         let worker = [flags, &["--label=role=worker"]].concat();
         let mesh = Self::start(&[("n1", flags), ("n2", &worker)]).await;
@@ -25,9 +26,9 @@ impl Mesh {
         }
         for node in &mesh.nodes {
             for host in ROUTES {
-                until(&format!("a guest's answer for {host} at {}", node.name), secs(20), async || {
-                    let answer = web(node.ingress(), host, "/hello/", "").await.ok()?;
-                    answer.headers.contains_key(REPLICA_HEADER).then_some(())
+                wait_for(&format!("a guest's response for {host} at {}", node.name), secs(20), async || {
+                    let response = http_request(node.ingress(), host, "/hello/", "").await.ok()?;
+                    response.headers.contains_key(REPLICA_HEADER).then_some(())
                 })
                 .await;
             }

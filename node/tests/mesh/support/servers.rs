@@ -1,19 +1,20 @@
-//! Redis and NATS on loopback. Where one is not installed its tests say so and are skipped, except in CI.
+//! Runs Redis and NATS on loopback. If a server is not installed, its tests are skipped with a notice, or
+//! fail in CI.
 
-use super::{ports, secs, until};
+use super::{ports, secs, wait_for};
 use std::process::{Child, Command, Stdio};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 
-/// Of Redis.
+/// Password of the Redis server.
 pub const PASSWORD: &str = "battery-staple";
 
-/// It ends with this.
+/// A server process. It is killed on drop.
 pub struct Server {
     pub port: u16,
     command: Command,
     process: Child,
-    _folder: tempfile::TempDir,
+    _dir: tempfile::TempDir,
 }
 
 impl Server {
@@ -21,11 +22,11 @@ impl Server {
         Self::start("redis-server", &["--bind", "127.0.0.1", "--save", "", "--requirepass", PASSWORD])
     }
 
-    /// With the bucket `data`.
+    /// Starts NATS with the key-value bucket `data`.
     pub async fn nats() -> Option<Self> {
         let server = Self::start("nats-server", &["-js", "-a", "127.0.0.1", "-sd", "."])?;
         let connect = async || TcpStream::connect(("127.0.0.1", server.port)).await.ok();
-        let mut stream = until("NATS listens", secs(60), connect).await;
+        let mut stream = wait_for("NATS listens", secs(60), connect).await;
         let config =
             r#"{"name":"KV_data","subjects":["$KV.data.>"],"max_msgs_per_subject":1,"discard":"new"}"#;
         let create = format!("PUB $JS.API.STREAM.CREATE.KV_data made {}\r\n{config}\r\n", config.len());
@@ -46,12 +47,12 @@ impl Server {
     }
 
     fn start(program: &str, flags: &[&str]) -> Option<Self> {
-        let (port, folder) = (ports::four(), tempfile::tempdir().unwrap());
+        let (port, dir) = (ports::allocate_four(), tempfile::tempdir().unwrap());
         let mut command = Command::new(program);
-        command.args(flags).args(["--port", &port.to_string()]).current_dir(folder.path());
+        command.args(flags).args(["--port", &port.to_string()]).current_dir(dir.path());
         command.stdout(Stdio::null()).stderr(Stdio::null());
         let process = orbweave_golden::require_program(program).then(|| command.spawn().unwrap())?;
-        Some(Self { port, command, process, _folder: folder })
+        Some(Self { port, command, process, _dir: dir })
     }
 }
 

@@ -1,22 +1,22 @@
-//! Continuous writes, and the check that every acknowledged one can be read.
+//! Writes continuously to a service, and checks that every acknowledged write can be read back.
 
-use super::{CHANGE_TIMEOUT, Node, until, web, web_put};
+use super::{CHANGE_TIMEOUT, Node, http_put, http_request, wait_for};
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 use tokio::task::JoinHandle;
 
-/// Between two writes to one service. It keeps a night's messages below a node's limit.
-const PACE: Duration = Duration::from_millis(150);
+/// Interval between two writes to one service. It keeps the messages of a nightly run below a node's limit.
+const WRITE_INTERVAL: Duration = Duration::from_millis(150);
 
-/// Writes numbered bodies to one service.
+/// A background task that writes numbered bodies to one service.
 pub struct Writes {
     service: Service,
     state: Arc<Mutex<State>>,
     task: JoinHandle<()>,
 }
 
-/// The service to write to, by its name.
+/// The kind and name of the service to write to.
 #[derive(Debug, Clone, Copy)]
 pub enum Service {
     /// A `keep-value` guest.
@@ -33,7 +33,7 @@ impl Service {
         format!("{name}.mesh")
     }
 
-    /// The body of write `number`.
+    /// Returns the body of write `number`.
     pub fn body(self, number: u32) -> String {
         let text = format!("w{number:07}");
         if matches!(self, Self::Objects(_)) { text.repeat(2_048) } else { text }
@@ -41,8 +41,8 @@ impl Service {
 
     async fn write(self, at: SocketAddr, number: u32) -> Result<(), String> {
         let response = match self {
-            Self::Messages(_) => web(at, &self.host(), "/orders.new", self.body(number)).await?,
-            _ => web_put(at, &self.host(), &format!("/w{number}"), self.body(number).into()).await?,
+            Self::Messages(_) => http_request(at, &self.host(), "/orders.new", self.body(number)).await?,
+            _ => http_put(at, &self.host(), &format!("/w{number}"), self.body(number).into()).await?,
         };
         if response.status.is_success() {
             Ok(())
@@ -51,22 +51,23 @@ impl Service {
         }
     }
 
-    /// Reads these writes back. Errors are retried, but a missing or wrong body fails the test.
+    /// Reads back the writes `numbers`. Errors are retried, but a missing or wrong body fails the test.
     pub async fn assert_has(self, node: &Node, numbers: &[u32]) {
         for number in numbers {
-            let what = format!("write {number} to {self:?} through {}", node.name);
-            let response = until(&what, CHANGE_TIMEOUT, async || {
-                let response = web(node.ingress(), &self.host(), &format!("/w{number}"), "").await.ok()?;
+            let description = format!("write {number} to {self:?} through {}", node.name);
+            let response = wait_for(&description, CHANGE_TIMEOUT, async || {
+                let response =
+                    http_request(node.ingress(), &self.host(), &format!("/w{number}"), "").await.ok()?;
                 (!response.status.is_server_error()).then_some(response)
             })
             .await;
-            assert!(response.text() == self.body(*number), "{what} is lost: {}", response.status);
+            assert!(response.text() == self.body(*number), "{description} is lost: {}", response.status);
         }
     }
 }
 
 struct State {
-    through: SocketAddr,
+    ingress: SocketAddr,
     acknowledged: Vec<u32>,
     failures: Vec<String>,
     longest: Duration,
@@ -76,11 +77,11 @@ impl Writes {
     /// Starts writing through a node, and waits for the first acknowledgement.
     pub async fn start(service: Service, node: &Node) -> Self {
         let (acknowledged, failures, longest) = Default::default();
-        let state = Arc::new(Mutex::new(State { through: node.ingress(), acknowledged, failures, longest }));
+        let state = Arc::new(Mutex::new(State { ingress: node.ingress(), acknowledged, failures, longest }));
         let shared = state.clone();
         let task = tokio::spawn(async move {
             for number in 0.. {
-                let (through, started) = (shared.lock().unwrap().through, Instant::now());
+                let (through, started) = (shared.lock().unwrap().ingress, Instant::now());
                 let result = service.write(through, number).await;
                 {
                     let mut state = shared.lock().unwrap();
@@ -90,47 +91,47 @@ impl Writes {
                         Err(error) => state.failures.push(error),
                     }
                 }
-                tokio::time::sleep(PACE).await;
+                tokio::time::sleep(WRITE_INTERVAL).await;
             }
         });
         let writes = Self { service, state, task };
-        writes.until_more().await;
+        writes.wait_for_next_write().await;
         writes
     }
 
     /// Sends further writes through another node.
-    pub fn through(&self, node: &Node) {
-        self.state.lock().unwrap().through = node.ingress();
+    pub fn switch_to(&self, node: &Node) {
+        self.state.lock().unwrap().ingress = node.ingress();
     }
 
     /// Waits until a write that starts after this call is acknowledged.
-    pub async fn until_more(&self) {
+    pub async fn wait_for_next_write(&self) {
         let count = || self.state.lock().unwrap().acknowledged.len();
         let before = count();
         let started = Instant::now();
         while count() < before + 2 {
             let failure = self.state.lock().unwrap().failures.last().cloned();
             assert!(started.elapsed() < CHANGE_TIMEOUT, "writes to {:?} fail: {failure:?}", self.service);
-            tokio::time::sleep(PACE / 4).await;
+            tokio::time::sleep(WRITE_INTERVAL / 4).await;
         }
     }
 
-    /// The failed writes and the longest write since the last call, including the one in progress.
+    /// Returns the errors and the longest write latency since the last call, including the write in progress.
     pub async fn take_statistics(&self) -> (Vec<String>, Duration) {
-        self.until_more().await;
+        self.wait_for_next_write().await;
         let mut state = self.state.lock().unwrap();
         (std::mem::take(&mut state.failures), std::mem::take(&mut state.longest))
     }
 
-    /// The numbers of the writes that were acknowledged so far.
+    /// Returns the numbers of the writes acknowledged so far.
     pub fn acknowledged(&self) -> Vec<u32> {
         self.state.lock().unwrap().acknowledged.clone()
     }
 
     /// Checks that writes continue, and reads all acknowledged ones back.
     pub async fn assert_none_lost(&self, node: &Node) {
-        self.through(node);
-        self.until_more().await;
+        self.switch_to(node);
+        self.wait_for_next_write().await;
         self.service.assert_has(node, &self.acknowledged()).await;
     }
 }

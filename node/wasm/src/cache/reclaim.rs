@@ -1,9 +1,9 @@
 //! Removes compiled components that no node uses.
 //!
-//! Nodes that share a directory do not know each other. Each refreshes the modification time of the files that it
-//! needs, and removes the files that nobody has refreshed.
+//! Nodes that share a directory do not coordinate. Each one refreshes the modification time of the files that
+//! it needs, and removes files that no node has refreshed.
 
-use super::{Cache, SUFFIX, parts_of_name};
+use super::{Cache, SUFFIX, parse_file_name};
 use orbweave_model::Hash;
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -15,7 +15,7 @@ impl Cache {
     pub(super) fn reclaim(&self, needed: &BTreeSet<Hash>, unused_for: Duration) -> io::Result<()> {
         for entry in fs::read_dir(&self.dir)?.flatten() {
             let path = entry.path();
-            let Some((key, SUFFIX)) = parts_of_name(&path) else { continue };
+            let Some((key, SUFFIX)) = parse_file_name(&path) else { continue };
             let age = || entry.metadata().ok()?.modified().ok()?.elapsed().ok();
             // Another node may remove the file at any moment.
             if needed.contains(&key) {
@@ -24,7 +24,7 @@ impl Cache {
                 let _ = fs::remove_file(&path);
             }
         }
-        self.tidy(None)
+        self.evict(None)
     }
 }
 

@@ -1,6 +1,6 @@
-//! Which directory a runtime uses: the one that nodes share, or its own, or none.
+//! Selects the cache directory for a runtime: the shared directory, the runtime's private one, or none.
 
-use super::{Cache, parts_of_name, shared};
+use super::{Cache, parse_file_name, shared};
 use crate::config::RuntimeConfig;
 use crate::limit;
 use orbweave_model::Hash;
@@ -10,43 +10,52 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 use std::{fs, io};
 
-/// Where compiled components may be kept.
-pub(crate) struct Store {
-    shared: Option<PathBuf>,
-    own: PathBuf,
-    own_key: [u8; 32],
-    /// What was complained of last, so that it is said once.
-    complaint: Mutex<Option<String>>,
+/// The candidate directories for caching compiled components.
+pub(crate) struct CacheDirs {
+    shared_dir: Option<PathBuf>,
+    private_dir: PathBuf,
+    private_mac_key: [u8; 32],
+    /// The most recent warning, kept to avoid logging it repeatedly.
+    last_warning: Mutex<Option<String>>,
     /// The cache key of each component that this runtime loaded.
     keys: Mutex<BTreeMap<Hash, Hash>>,
 }
 
-impl Store {
-    /// The runtime's own directory alone, which must be there.
-    pub(crate) fn own(config: &RuntimeConfig) -> io::Result<Self> {
+impl CacheDirs {
+    /// Uses only the runtime's private directory. Fails if that directory cannot be created or read.
+    pub(crate) fn private(config: &RuntimeConfig) -> io::Result<Self> {
         let store = Self::new(config, None);
-        store.open_own()?.tidy(None)?;
+        store.open_private()?.evict(None)?;
         Ok(store)
     }
 
-    /// A directory that nodes share. Where it cannot be used, the runtime's own takes its place,
-    /// and otherwise what that holds from before is removed.
+    /// Uses a directory shared between nodes, with the runtime's private directory as a fallback. If the
+    /// shared directory is usable, removes old cache files from the private one.
     pub(crate) fn shared(config: &RuntimeConfig, dir: Option<PathBuf>) -> Self {
         let store = Self::new(config, dir);
-        if store.open().is_some_and(|cache| !is_same(&cache.dir, &store.own)) {
-            let left = fs::read_dir(&store.own).into_iter().flatten().flatten().map(|entry| entry.path());
-            left.filter(|path| parts_of_name(path).is_some()).for_each(|path| drop(fs::remove_file(path)));
+        if store.open().is_some_and(|cache| !is_same_dir(&cache.dir, &store.private_dir)) {
+            let leftovers =
+                fs::read_dir(&store.private_dir).into_iter().flatten().flatten().map(|entry| entry.path());
+            leftovers
+                .filter(|path| parse_file_name(path).is_some())
+                .for_each(|path| drop(fs::remove_file(path)));
         }
         store
     }
 
     fn new(config: &RuntimeConfig, shared: Option<PathBuf>) -> Self {
-        let (own, own_key) = (config.cache_dir.clone(), config.mac_key);
-        Self { shared, own, own_key, complaint: Mutex::default(), keys: Mutex::default() }
+        let (private_dir, private_mac_key) = (config.cache_dir.clone(), config.mac_key);
+        Self {
+            shared_dir: shared,
+            private_dir,
+            private_mac_key,
+            last_warning: Mutex::default(),
+            keys: Mutex::default(),
+        }
     }
 
     /// Records the cache key of a component.
-    pub(crate) fn note_key(&self, component: Hash, key: Hash) {
+    pub(crate) fn record_key(&self, component: Hash, key: Hash) {
         self.keys.lock().unwrap_or_else(PoisonError::into_inner).insert(component, key);
     }
 
@@ -61,44 +70,46 @@ impl Store {
         }
     }
 
-    /// The directory that can be used now. Asked for each component: people empty caches while
-    /// nodes run, and disks fill up.
+    /// Opens the directory that is currently usable, if any. Called for each component, because caches may be
+    /// cleared and disks may fill up while a node runs.
     pub(crate) fn open(&self) -> Option<Cache> {
-        let mut why = Vec::new();
-        let cache = self.choose(&mut why);
-        let complaint = (!why.is_empty()).then(|| match &cache {
+        let mut problems = Vec::new();
+        let cache = self.choose(&mut problems);
+        let warning = (!problems.is_empty()).then(|| match &cache {
             Some(cache) => {
-                format!("compiled components are kept in {}: {}", cache.dir.display(), why.join("; "))
+                format!("compiled components are cached in {}: {}", cache.dir.display(), problems.join("; "))
             }
-            None => format!("compiled components are not kept: {}", why.join("; ")),
+            None => format!("compiled components are not cached: {}", problems.join("; ")),
         });
-        let mut last = self.complaint.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(complaint) = complaint.as_ref().filter(|&new| last.as_ref() != Some(new)) {
-            tracing::warn!("{complaint}");
+        let mut last = self.last_warning.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(warning) = warning.as_ref().filter(|&new| last.as_ref() != Some(new)) {
+            tracing::warn!("{warning}");
         }
-        *last = complaint;
+        *last = warning;
         cache
     }
 
-    fn choose(&self, why: &mut Vec<String>) -> Option<Cache> {
-        if let Some(dir) = &self.shared {
-            match shared::key(dir, &self.own_key) {
+    fn choose(&self, problems: &mut Vec<String>) -> Option<Cache> {
+        if let Some(dir) = &self.shared_dir {
+            match shared::load_or_create_key(dir, &self.private_mac_key) {
                 Ok(mac_key) => {
                     return Some(Cache { dir: dir.clone(), mac_key, bytes_max: limit::CACHE_BYTES_MAX });
                 }
-                Err(unusable) => why.push(unusable.to_string()),
+                Err(unusable) => problems.push(unusable.to_string()),
             }
         }
-        let unusable = |error: &io::Error| why.push(format!("cannot make {}: {error}", self.own.display()));
-        self.open_own().inspect_err(unusable).ok()
+        let unusable = |error: &io::Error| {
+            problems.push(format!("cannot create {}: {error}", self.private_dir.display()))
+        };
+        self.open_private().inspect_err(unusable).ok()
     }
 
-    fn open_own(&self) -> io::Result<Cache> {
-        Cache::open(&self.own, self.own_key, limit::CACHE_BYTES_MAX)
+    fn open_private(&self) -> io::Result<Cache> {
+        Cache::open(&self.private_dir, self.private_mac_key, limit::CACHE_BYTES_MAX)
     }
 }
 
-fn is_same(one: &std::path::Path, other: &std::path::Path) -> bool {
+fn is_same_dir(one: &std::path::Path, other: &std::path::Path) -> bool {
     matches!((one.canonicalize(), other.canonicalize()), (Ok(one), Ok(other)) if one == other)
 }
 
@@ -108,9 +119,9 @@ mod tests {
     use std::fs::Permissions;
     use std::os::unix::fs::PermissionsExt;
 
-    fn config(own: &std::path::Path) -> RuntimeConfig {
+    fn config(private_dir: &std::path::Path) -> RuntimeConfig {
         RuntimeConfig {
-            cache_dir: own.to_owned(),
+            cache_dir: private_dir.to_owned(),
             mac_key: [3; 32],
             compiler: "compiler".into(),
             compile_memory_bytes: 1,
@@ -120,38 +131,38 @@ mod tests {
     }
 
     #[test]
-    fn the_own_directory_serves_where_the_shared_one_cannot_and_none_where_neither_can() {
+    fn falls_back_to_the_private_directory_and_then_to_no_cache() {
         let temp = tempfile::tempdir().unwrap();
-        let [shared, own, file] = ["shared", "own", "file"].map(|name| temp.path().join(name));
-        let dir_of = |store: &Store| store.open().map(|cache| cache.dir);
-        let store = Store::shared(&config(&own), Some(shared.clone()));
+        let [shared, private_dir, file] = ["shared", "own", "file"].map(|name| temp.path().join(name));
+        let dir_of = |store: &CacheDirs| store.open().map(|cache| cache.dir);
+        let store = CacheDirs::shared(&config(&private_dir), Some(shared.clone()));
         assert_eq!(dir_of(&store), Some(shared.clone()));
         fs::set_permissions(&shared, Permissions::from_mode(0o777)).unwrap();
-        assert_eq!(dir_of(&store), Some(own));
-        assert!(store.complaint.lock().unwrap().as_ref().unwrap().contains("chmod go-w"));
-        // Mended, or emptied, while the node runs.
+        assert_eq!(dir_of(&store), Some(private_dir));
+        assert!(store.last_warning.lock().unwrap().as_ref().unwrap().contains("chmod go-w"));
+        // The directory is fixed or cleared while the node runs.
         fs::remove_dir_all(&shared).unwrap();
         assert_eq!(dir_of(&store), Some(shared.clone()));
         fs::write(&file, "").unwrap();
-        assert_eq!(dir_of(&Store::shared(&config(&file.join("own")), Some(file.join("shared")))), None);
-        assert!(Store::own(&config(&file.join("own"))).is_err());
+        assert_eq!(dir_of(&CacheDirs::shared(&config(&file.join("own")), Some(file.join("shared")))), None);
+        assert!(CacheDirs::private(&config(&file.join("own"))).is_err());
     }
 
     #[test]
-    fn what_the_own_directory_holds_from_before_is_removed_once_the_shared_one_serves() {
+    fn private_cache_files_are_removed_once_the_shared_directory_is_usable() {
         let temp = tempfile::tempdir().unwrap();
-        let [shared, own] = ["shared", "own"].map(|name| temp.path().join(name));
+        let [shared, private_dir] = ["shared", "own"].map(|name| temp.path().join(name));
         let key = Hash([5; 32]);
-        let before = Store::own(&config(&own)).unwrap().open().unwrap();
+        let before = CacheDirs::private(&config(&private_dir)).unwrap().open().unwrap();
         before.put(&key, b"code").unwrap();
-        fs::write(own.join("notes"), "").unwrap();
-        Store::shared(&config(&own), Some(shared));
+        fs::write(private_dir.join("notes"), "").unwrap();
+        CacheDirs::shared(&config(&private_dir), Some(shared));
         assert_eq!(before.get(&key), None);
-        assert!(own.join("notes").exists());
-        // One and the same directory is not emptied.
-        let store = Store::shared(&config(&own), Some(own.clone()));
+        assert!(private_dir.join("notes").exists());
+        // Nothing is removed if the shared and private directories are the same.
+        let store = CacheDirs::shared(&config(&private_dir), Some(private_dir.clone()));
         store.open().unwrap().put(&key, b"code").unwrap();
-        let again = Store::shared(&config(&own), Some(own.clone()));
+        let again = CacheDirs::shared(&config(&private_dir), Some(private_dir.clone()));
         assert_eq!(again.open().unwrap().get(&key).as_deref(), Some(&b"code"[..]));
     }
 }

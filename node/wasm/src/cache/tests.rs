@@ -1,4 +1,4 @@
-//! The cache: what comes out is what this node put in, or nothing.
+//! Tests of the cache, which must return either exactly what this node stored or nothing.
 
 use super::*;
 use proptest::prelude::*;
@@ -14,7 +14,7 @@ fn file(cache: &Cache) -> Vec<u8> {
 }
 
 #[test]
-fn code_comes_out_as_it_went_in() {
+fn stored_code_round_trips() {
     let dir = tempfile::tempdir().unwrap();
     let cache = cache(dir.path());
     assert_eq!(cache.get(&KEY), None);
@@ -30,11 +30,11 @@ fn a_flipped_bit_anywhere_is_refused() {
     let cache = cache(dir.path());
     cache.put(&KEY, &[0x5a; 1_500]).unwrap();
     let mut bytes = file(&cache);
-    assert_eq!(check(&cache.mac_key, &KEY, &bytes), Ok(()));
+    assert_eq!(verify_file(&cache.mac_key, &KEY, &bytes), Ok(()));
     for at in 0..bytes.len() {
         for bit in 0..8 {
             bytes[at] ^= 1 << bit;
-            assert_eq!(check(&cache.mac_key, &KEY, &bytes), Err(Refused), "byte {at}, bit {bit}");
+            assert_eq!(verify_file(&cache.mac_key, &KEY, &bytes), Err(InvalidMac), "byte {at}, bit {bit}");
             bytes[at] ^= 1 << bit;
         }
     }
@@ -47,7 +47,7 @@ fn a_file_of_another_length_or_under_another_name_is_refused_and_removed() {
     cache.put(&KEY, b"some code").unwrap();
     let whole = file(&cache);
     for len in 0..whole.len() {
-        assert_eq!(check(&cache.mac_key, &KEY, &whole[..len]), Err(Refused));
+        assert_eq!(verify_file(&cache.mac_key, &KEY, &whole[..len]), Err(InvalidMac));
     }
     let other = Hash([6; 32]);
     fs::rename(cache.path(&KEY), cache.path(&other)).unwrap();
@@ -56,7 +56,7 @@ fn a_file_of_another_length_or_under_another_name_is_refused_and_removed() {
 }
 
 #[test]
-fn the_least_recently_used_goes_first() {
+fn least_recently_used_entry_is_evicted_first() {
     let dir = tempfile::tempdir().unwrap();
     let cache = Cache::open(dir.path(), [9; 32], 1_000).unwrap();
     let keys: Vec<Hash> = (0..4).map(|n| Hash([n; 32])).collect();
@@ -70,31 +70,36 @@ fn the_least_recently_used_goes_first() {
     }
     cache.get(&keys[0]).unwrap();
     cache.put(&keys[3], &[1; 200]).unwrap();
-    assert!(cache.get(&keys[1]).is_none(), "the oldest use");
+    assert!(cache.get(&keys[1]).is_none(), "the least recently used entry must be evicted");
     assert!([0, 2, 3].iter().all(|&n| cache.get(&keys[n]).is_some()));
 }
 
 #[test]
-fn what_a_crash_left_is_cleared_and_what_others_are_writing_is_not() {
+fn abandoned_files_are_removed_but_files_in_use_are_kept() {
     let dir = tempfile::tempdir().unwrap();
     let cache = cache(dir.path());
     let at = |name: &str| dir.path().join(name);
-    let (left, being_written) = (at(&format!("{KEY}.1.0.tmp")), at(&format!("{KEY}.2.0.tmp")));
+    let (leftover, being_written) = (at(&format!("{KEY}.1.0.tmp")), at(&format!("{KEY}.2.0.tmp")));
     let (abandoned, locked) = (at(&format!("{KEY}.lock")), at(&format!("{}.lock", Hash([6; 32]))));
-    let strange = [at("notes.tmp"), at("other.lock"), at("code.cwasm")];
-    [&left, &being_written, &abandoned].into_iter().chain(&strange).for_each(|p| fs::write(p, "x").unwrap());
-    File::open(&left).unwrap().set_modified(SystemTime::now() - 2 * UNFINISHED_AGE_MAX).unwrap();
-    let Begun::Mine(turn) = cache.begin(&Hash([6; 32])).unwrap() else { panic!("nobody has the turn") };
+    let unrelated = [at("notes.tmp"), at("other.lock"), at("code.cwasm")];
+    [&leftover, &being_written, &abandoned]
+        .into_iter()
+        .chain(&unrelated)
+        .for_each(|p| fs::write(p, "x").unwrap());
+    File::open(&leftover).unwrap().set_modified(SystemTime::now() - 2 * TEMP_FILE_AGE_MAX).unwrap();
+    let LockAttempt::Acquired(lock) = cache.try_lock(&Hash([6; 32])).unwrap() else {
+        panic!("the lock must be free")
+    };
     cache.put(&KEY, b"code").unwrap();
-    assert!(!left.exists() && !abandoned.exists());
+    assert!(!leftover.exists() && !abandoned.exists());
     assert!(being_written.exists() && locked.exists());
-    assert!(strange.iter().all(|path| path.exists()), "what is not named as ours is not ours");
-    drop(turn);
+    assert!(unrelated.iter().all(|path| path.exists()), "files that do not belong to the cache must be kept");
+    drop(lock);
     assert!(!locked.exists());
 }
 
 #[test]
-fn what_is_removed_can_still_be_read_by_whoever_has_it_open() {
+fn evicted_file_stays_readable_while_it_is_open() {
     let dir = tempfile::tempdir().unwrap();
     let cache = Cache::open(dir.path(), [9; 32], 300).unwrap();
     cache.put(&KEY, &[1; 200]).unwrap();
@@ -103,36 +108,36 @@ fn what_is_removed_can_still_be_read_by_whoever_has_it_open() {
     assert!(!cache.path(&KEY).exists());
     let mut bytes = Vec::new();
     reader.read_to_end(&mut bytes).unwrap();
-    assert_eq!(check(&cache.mac_key, &KEY, &bytes), Ok(()));
+    assert_eq!(verify_file(&cache.mac_key, &KEY, &bytes), Ok(()));
 }
 
 #[tokio::test]
-async fn one_at_a_time_has_the_turn_and_the_others_hear_how_it_ended() {
+async fn compile_lock_is_exclusive_and_waiters_receive_the_outcome() {
     let dir = tempfile::tempdir().unwrap();
     let cache = cache(dir.path());
-    let mine = || match cache.begin(&KEY).unwrap() {
-        Begun::Mine(turn) => turn,
-        Begun::Other(_) => panic!("somebody has the turn"),
+    let acquire = || match cache.try_lock(&KEY).unwrap() {
+        LockAttempt::Acquired(lock) => lock,
+        LockAttempt::Contended(_) => panic!("the lock is unexpectedly held"),
     };
-    // Opened when it is called, and looked at when it is awaited.
-    let other = || match cache.begin(&KEY).unwrap() {
-        Begun::Other(other) => other.ended(),
-        Begun::Mine(_) => panic!("nobody has the turn"),
+    // Opens the lock file when called, and checks it when awaited.
+    let other = || match cache.try_lock(&KEY).unwrap() {
+        LockAttempt::Contended(other) => other.wait(),
+        LockAttempt::Acquired(_) => panic!("the lock is unexpectedly free"),
     };
-    let turn = mine();
+    let lock = acquire();
     let (first, second) = (other(), other());
-    turn.fail("large");
-    // The next turn has begun before they look.
-    let next = mine();
-    let said = Waited::Over("large".to_owned());
-    assert_eq!((first.await, second.await), (said, Waited::Over("large".to_owned())));
+    lock.fail("large");
+    // The next holder acquires the lock before the waiters check it.
+    let next = acquire();
+    let expected = WaitOutcome::Released("large".to_owned());
+    assert_eq!((first.await, second.await), (expected, WaitOutcome::Released("large".to_owned())));
     let third = other();
     drop(next);
-    assert_eq!(third.await, Waited::Over(String::new()));
+    assert_eq!(third.await, WaitOutcome::Released(String::new()));
 }
 
 #[tokio::test]
-async fn a_turn_whose_holder_was_killed_is_free() {
+async fn compile_lock_is_released_when_its_holder_is_killed() {
     let dir = tempfile::tempdir().unwrap();
     let cache = cache(dir.path());
     let path = dir.path().join(format!("{KEY}.lock"));
@@ -142,16 +147,18 @@ async fn a_turn_whose_holder_was_killed_is_free() {
     let mut holder = flock.stdout(std::process::Stdio::piped()).spawn().unwrap();
     let mut line = [0; 6];
     holder.stdout.as_mut().unwrap().read_exact(&mut line).unwrap();
-    let Begun::Other(other) = cache.begin(&KEY).unwrap() else { panic!("the turn is free") };
+    let LockAttempt::Contended(other) = cache.try_lock(&KEY).unwrap() else {
+        panic!("the lock is unexpectedly free")
+    };
     holder.kill().unwrap();
     holder.wait().unwrap();
-    assert_eq!(other.ended().await, Waited::Over(String::new()));
-    assert!(matches!(cache.begin(&KEY).unwrap(), Begun::Mine(_)));
+    assert_eq!(other.wait().await, WaitOutcome::Released(String::new()));
+    assert!(matches!(cache.try_lock(&KEY).unwrap(), LockAttempt::Acquired(_)));
 }
 
 proptest! {
     #[test]
     fn no_bytes_but_our_own_are_accepted(bytes in proptest::collection::vec(any::<u8>(), 0..300)) {
-        prop_assert_eq!(check(&[9; 32], &KEY, &bytes), Err(Refused));
+        prop_assert_eq!(verify_file(&[9; 32], &KEY, &bytes), Err(InvalidMac));
     }
 }

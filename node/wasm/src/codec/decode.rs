@@ -1,21 +1,21 @@
-//! Bytes to values.
+//! Decodes component model values from bytes.
 
 use super::{CodecError, Reader};
 use crate::limit;
 use wasmtime::component::{Type, Val};
 
-/// Reads one value of each type, and nothing behind them.
+/// Decodes one value for each of `types`. Trailing bytes are an error.
 pub fn decode(bytes: &[u8], types: &[Type]) -> Result<Vec<Val>, CodecError> {
     decode_each(bytes, types.iter())
 }
 
-/// Reads the arguments of a function with these parameters.
+/// Decodes the arguments of a function with the given parameters.
 pub(crate) fn decode_params(bytes: &[u8], params: &[(String, Type)]) -> Result<Vec<Val>, CodecError> {
     decode_each(bytes, params.iter().map(|(_, ty)| ty))
 }
 
 fn decode_each<'t>(bytes: &[u8], types: impl Iterator<Item = &'t Type>) -> Result<Vec<Val>, CodecError> {
-    let mut decoder = Decoder { reader: Reader::new(bytes), values_left: limit::VALUES_MAX };
+    let mut decoder = Decoder { reader: Reader::new(bytes), remaining_values: limit::VALUES_MAX };
     let values = types.map(|ty| decoder.value(ty, 0)).collect::<Result<_, _>>()?;
     decoder.reader.finish()?;
     Ok(values)
@@ -23,7 +23,7 @@ fn decode_each<'t>(bytes: &[u8], types: impl Iterator<Item = &'t Type>) -> Resul
 
 struct Decoder<'b> {
     reader: Reader<'b>,
-    values_left: usize,
+    remaining_values: usize,
 }
 
 impl Decoder<'_> {
@@ -31,11 +31,11 @@ impl Decoder<'_> {
         if depth > limit::VALUE_DEPTH_MAX {
             return Err(CodecError::TooDeep);
         }
-        self.values_left = self.values_left.checked_sub(1).ok_or(CodecError::TooMany)?;
+        self.remaining_values = self.remaining_values.checked_sub(1).ok_or(CodecError::TooMany)?;
         let inner = depth + 1;
         let reader = &mut self.reader;
         Ok(match ty {
-            Type::Bool => Val::Bool(self.either("bool")?),
+            Type::Bool => Val::Bool(self.read_bool("bool")?),
             Type::U8 => Val::U8(reader.byte()?),
             Type::S8 => Val::S8(i8::from_le_bytes(reader.array()?)),
             Type::U16 => Val::U16(narrow(reader.unsigned(16)?)?),
@@ -66,26 +66,26 @@ impl Decoder<'_> {
                 Val::Tuple(tuple.types().map(|ty| self.value(&ty, inner)).collect::<Result<_, _>>()?)
             }
             Type::Variant(variant) => {
-                let at = reader.length()?;
-                let case = variant.cases().nth(at).ok_or(CodecError::Invalid("case of the variant"))?;
+                let index = reader.length()?;
+                let case = variant.cases().nth(index).ok_or(CodecError::Invalid("case of the variant"))?;
                 Val::Variant(case.name.to_owned(), self.payload(case.ty.as_ref(), inner)?)
             }
             Type::Enum(cases) => {
-                let at = reader.length()?;
-                Val::Enum(cases.names().nth(at).ok_or(CodecError::Invalid("case of the enum"))?.to_owned())
+                let index = reader.length()?;
+                Val::Enum(cases.names().nth(index).ok_or(CodecError::Invalid("case of the enum"))?.to_owned())
             }
-            Type::Option(option) => Val::Option(match self.either("option")? {
+            Type::Option(option) => Val::Option(match self.read_bool("option")? {
                 false => None,
                 true => Some(Box::new(self.value(&option.ty(), inner)?)),
             }),
-            Type::Result(result) => Val::Result(match self.either("result")? {
+            Type::Result(result) => Val::Result(match self.read_bool("result")? {
                 false => Ok(self.payload(result.ok().as_ref(), inner)?),
                 true => Err(self.payload(result.err().as_ref(), inner)?),
             }),
             Type::Flags(flags) => {
                 let names = flags.names();
                 let bytes = reader.bytes(names.len().div_ceil(8))?;
-                Val::Flags(set_flags(bytes, names)?)
+                Val::Flags(decode_flags(bytes, names)?)
             }
             Type::Map(_) => return Err(CodecError::Unsupported("map")),
             Type::Own(_) | Type::Borrow(_) => return Err(CodecError::Unsupported("resource")),
@@ -96,11 +96,11 @@ impl Decoder<'_> {
     }
 
     fn values(&mut self, ty: &Type, len: usize, depth: usize) -> Result<Vec<Val>, CodecError> {
-        if len > self.values_left {
+        if len > self.remaining_values {
             return Err(CodecError::TooMany);
         }
-        // The length is a stranger's claim: room is made only for what the bytes can hold.
-        let mut values = Vec::with_capacity(len.min(self.reader.left()));
+        // The length is untrusted, so preallocate no more elements than there are bytes remaining.
+        let mut values = Vec::with_capacity(len.min(self.reader.remaining()));
         for _ in 0..len {
             values.push(self.value(ty, depth)?);
         }
@@ -111,11 +111,11 @@ impl Decoder<'_> {
         ty.map(|ty| self.value(ty, depth).map(Box::new)).transpose()
     }
 
-    fn either(&mut self, what: &'static str) -> Result<bool, CodecError> {
+    fn read_bool(&mut self, type_name: &'static str) -> Result<bool, CodecError> {
         match self.reader.byte()? {
             0 => Ok(false),
             1 => Ok(true),
-            _ => Err(CodecError::Invalid(what)),
+            _ => Err(CodecError::Invalid(type_name)),
         }
     }
 }
@@ -124,14 +124,14 @@ fn narrow<W, N: TryFrom<W>>(wide: W) -> Result<N, CodecError> {
     N::try_from(wide).map_err(|_| CodecError::Invalid("number of that size"))
 }
 
-fn set_flags<'n>(
+fn decode_flags<'n>(
     bytes: &[u8],
     names: impl ExactSizeIterator<Item = &'n str>,
 ) -> Result<Vec<String>, CodecError> {
     let count = names.len();
-    let bit = |at: usize| bytes.get(at / 8).is_some_and(|byte| byte >> (at % 8) & 1 == 1);
+    let bit = |index: usize| bytes.get(index / 8).is_some_and(|byte| byte >> (index % 8) & 1 == 1);
     if (count..bytes.len() * 8).any(bit) {
-        return Err(CodecError::Invalid("flags"));
+        return Err(CodecError::Invalid("set of flags"));
     }
-    Ok(names.enumerate().filter(|(at, _)| bit(*at)).map(|(_, name)| name.to_owned()).collect())
+    Ok(names.enumerate().filter(|(index, _)| bit(*index)).map(|(_, name)| name.to_owned()).collect())
 }

@@ -1,9 +1,9 @@
-//! Values to bytes.
+//! Encodes component model values as bytes.
 
 use super::CodecError;
 use wasmtime::component::{Type, Val};
 
-/// Writes a value of the type behind what `out` holds. After an error `out` holds a part of it.
+/// Appends the encoding of `value` to `out`. On error, `out` may contain a partial encoding.
 pub fn encode(value: &Val, ty: &Type, out: &mut Vec<u8>) -> Result<(), CodecError> {
     match (value, ty) {
         (Val::Bool(v), Type::Bool) => out.push(u8::from(*v)),
@@ -53,18 +53,18 @@ pub fn encode(value: &Val, ty: &Type, out: &mut Vec<u8>) -> Result<(), CodecErro
         }
         (Val::Variant(name, value), Type::Variant(variant)) => {
             let mut cases = variant.cases().enumerate();
-            let (at, case) = cases
+            let (index, case) = cases
                 .find(|(_, case)| case.name == name)
                 .ok_or(CodecError::Mismatch("case of the variant"))?;
-            put_length(at, out);
+            put_length(index, out);
             put_payload(value.as_deref(), case.ty.as_ref(), out)?;
         }
         (Val::Enum(name), Type::Enum(cases)) => {
-            let at = cases
+            let index = cases
                 .names()
                 .position(|case| case == name)
                 .ok_or(CodecError::Mismatch("case of the enum"))?;
-            put_length(at, out);
+            put_length(index, out);
         }
         (Val::Option(value), Type::Option(option)) => {
             out.push(u8::from(value.is_some()));
@@ -90,7 +90,7 @@ pub fn encode(value: &Val, ty: &Type, out: &mut Vec<u8>) -> Result<(), CodecErro
     Ok(())
 }
 
-/// A length or case number.
+/// Appends a length or case index as unsigned LEB128.
 pub(crate) fn put_length(len: usize, out: &mut Vec<u8>) {
     put_unsigned(len as u64, out);
 }
@@ -134,10 +134,10 @@ fn put_flags<'n>(
 ) -> Result<(), CodecError> {
     let mut bytes = vec![0_u8; names.len().div_ceil(8)];
     let mut found = 0;
-    for (at, name) in names.enumerate() {
+    for (index, name) in names.enumerate() {
         if set.iter().any(|flag| flag == name) {
             found += 1;
-            bytes[at / 8] |= 1 << (at % 8);
+            bytes[index / 8] |= 1 << (index % 8);
         }
     }
     if found < set.len() {

@@ -1,23 +1,23 @@
-//! Values of the component model as bytes, by their type: the encoding that the
-//! component model's binary format gives to values, and that wRPC speaks.
+//! Type-directed binary encoding of component model values. This is the value encoding of the component
+//! model's binary format, which wRPC also uses.
 //!
-//! | type | bytes |
+//! | type | encoding |
 //! |---|---|
-//! | `bool`, `u8`, `s8` | one |
-//! | other integers | LEB128, signed ones in two's complement |
-//! | `f32`, `f64` | IEEE 754, little end first |
-//! | `char` | its UTF-8 |
-//! | `string`, `list<u8>` | length in LEB128, then the bytes |
-//! | `list<T>` | number of elements in LEB128, then each |
+//! | `bool`, `u8`, `s8` | one byte |
+//! | other integers | LEB128; signed integers in two's complement |
+//! | `f32`, `f64` | IEEE 754, little-endian |
+//! | `char` | UTF-8 |
+//! | `string`, `list<u8>` | LEB128 length, then the bytes |
+//! | `list<T>` | LEB128 element count, then each element |
 //! | `list<T, N>`, `record`, `tuple` | each value in order |
-//! | `variant`, `enum` | number of the case in LEB128, then its payload |
-//! | `option`, `result` | 0 or 1, then the payload; 0 is `none` and `ok` |
-//! | `flags` | one bit each, low bits first, in whole bytes |
+//! | `variant`, `enum` | LEB128 case index, then the payload |
+//! | `option`, `result` | 0 or 1, then the payload; 0 is `none` or `ok` |
+//! | `flags` | one bit per flag, low bits first, padded to whole bytes |
 //!
-//! Bytes come from other nodes: reading never panics, refuses what is not in the
-//! type, and makes at most [`limit::VALUES_MAX`] values, at most
-//! [`limit::VALUE_DEPTH_MAX`] deep. A `list<u8>` counts each byte as a value here;
-//! functions that take and give whole strings and byte lists have a typed path that does not.
+//! The input comes from other nodes and is untrusted. Decoding never panics, rejects values that do not match
+//! the type, and produces at most [`limit::VALUES_MAX`] values, nested at most [`limit::VALUE_DEPTH_MAX`]
+//! deep. Each byte of a `list<u8>` counts as one value, except for functions that take and return whole
+//! strings or byte lists, which use a typed path.
 //!
 //! ```
 //! use orbweave_wasm::codec::{decode, encode};
@@ -44,28 +44,28 @@ pub use encode::encode;
 pub(crate) use encode::put_length;
 pub(crate) use reader::Reader;
 
-/// Why bytes are no values of the type, or a value cannot be written. Nothing was changed.
+/// An error that occurred while decoding or encoding values. Nothing was changed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CodecError {
-    /// The bytes end inside a value.
+    /// The input ends in the middle of a value.
     #[error("the encoded values end too early")]
     Truncated,
-    /// Bytes follow the last value.
+    /// The input has this many extra bytes after the last value.
     #[error("{0} bytes follow the last encoded value")]
     Trailing(usize),
-    /// A number, length or case that the type does not have.
-    #[error("the bytes are no {0}")]
+    /// A number, length or case is invalid for its type.
+    #[error("the bytes are not a valid {0}")]
     Invalid(&'static str),
-    /// More values than the bound.
+    /// The input contains more than [`limit::VALUES_MAX`] values.
     #[error("more than {} encoded values", limit::VALUES_MAX)]
     TooMany,
-    /// Deeper than the bound.
+    /// Values are nested deeper than [`limit::VALUE_DEPTH_MAX`].
     #[error("encoded values nest deeper than {}", limit::VALUE_DEPTH_MAX)]
     TooDeep,
-    /// A value and a type that do not belong together.
-    #[error("the value is no {0}")]
+    /// A value does not match its type.
+    #[error("the value is not a {0}")]
     Mismatch(&'static str),
-    /// Resources, streams and the like exist only where they were made.
+    /// The type cannot be encoded. Resources, streams and similar values exist only where they were created.
     #[error("a {0} cannot be encoded")]
     Unsupported(&'static str),
 }

@@ -1,8 +1,8 @@
-//! A cursor over bytes from elsewhere.
+//! A cursor for reading untrusted bytes.
 
 use super::CodecError;
 
-/// Reads from the front.
+/// Reads encoded values from the front of a byte slice.
 pub(crate) struct Reader<'b> {
     rest: &'b [u8],
 }
@@ -12,13 +12,13 @@ impl<'b> Reader<'b> {
         Self { rest: bytes }
     }
 
-    /// All of it was read, or else.
+    /// Returns an error if any bytes remain unread.
     pub(crate) fn finish(self) -> Result<(), CodecError> {
         if self.rest.is_empty() { Ok(()) } else { Err(CodecError::Trailing(self.rest.len())) }
     }
 
-    /// How many bytes are left: no list can have more elements that take room.
-    pub(crate) fn left(&self) -> usize {
+    /// Returns the number of unread bytes, which is an upper bound on the number of non-empty list elements.
+    pub(crate) fn remaining(&self) -> usize {
         self.rest.len()
     }
 
@@ -40,14 +40,14 @@ impl<'b> Reader<'b> {
         Ok(*taken)
     }
 
-    /// An unsigned LEB128 number of at most so many bits.
+    /// Reads an unsigned LEB128 number of at most `bits` bits.
     pub(crate) fn unsigned(&mut self, bits: u32) -> Result<u64, CodecError> {
         let mut value = 0_u64;
         let mut shift = 0;
         loop {
             let byte = self.byte()?;
-            let room = bits.saturating_sub(shift);
-            if room == 0 || (room < 7 && byte & 0x7f >= 1 << room) {
+            let remaining_bits = bits.saturating_sub(shift);
+            if remaining_bits == 0 || (remaining_bits < 7 && byte & 0x7f >= 1 << remaining_bits) {
                 return Err(CodecError::Invalid("number of that size"));
             }
             value |= u64::from(byte & 0x7f) << shift;
@@ -58,7 +58,7 @@ impl<'b> Reader<'b> {
         }
     }
 
-    /// A signed LEB128 number of at most so many bits.
+    /// Reads a signed LEB128 number of at most `bits` bits.
     pub(crate) fn signed(&mut self, bits: u32) -> Result<i64, CodecError> {
         let mut value = 0_i128;
         let mut shift = 0;
@@ -84,19 +84,19 @@ impl<'b> Reader<'b> {
         }
     }
 
-    /// A length or a case number.
+    /// Reads a length or case index.
     pub(crate) fn length(&mut self) -> Result<usize, CodecError> {
         usize::try_from(self.unsigned(32)?).map_err(|_| CodecError::Invalid("length"))
     }
 
-    /// Bytes behind their length.
-    pub(crate) fn lengthy(&mut self) -> Result<&'b [u8], CodecError> {
+    /// Reads length-prefixed bytes.
+    pub(crate) fn length_prefixed_bytes(&mut self) -> Result<&'b [u8], CodecError> {
         let len = self.length()?;
         self.bytes(len)
     }
 
     pub(crate) fn string(&mut self) -> Result<&'b str, CodecError> {
-        std::str::from_utf8(self.lengthy()?).map_err(|_| CodecError::Invalid("string: not UTF-8"))
+        std::str::from_utf8(self.length_prefixed_bytes()?).map_err(|_| CodecError::Invalid("UTF-8 string"))
     }
 
     pub(crate) fn char(&mut self) -> Result<char, CodecError> {

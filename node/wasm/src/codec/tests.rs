@@ -1,11 +1,12 @@
-//! The encoding, both ways and with any bytes.
+//! Tests of encoding and decoding, including arbitrary input.
 
 use super::*;
 use proptest::prelude::*;
 use wasmtime::component::{Component, Type, Val};
 use wasmtime::{Config, Engine};
 
-/// The types of one function's parameters: the only place where wasmtime makes types.
+/// Returns the test types. They are the parameters of a compiled function, because wasmtime offers no other
+/// way to construct types.
 fn types() -> Vec<Type> {
     let wat = r#"
     (component
@@ -72,7 +73,7 @@ fn encoded(types: &[Type]) -> Vec<u8> {
 }
 
 #[test]
-fn values_of_every_type_come_back() {
+fn values_of_every_type_round_trip() {
     let types = types();
     assert_eq!(decode(&encoded(&types), &types).unwrap(), values());
 }
@@ -80,21 +81,21 @@ fn values_of_every_type_come_back() {
 #[test]
 fn the_encoding_is_that_of_the_binary_format() {
     let types = types();
-    let of = |at: usize, value: Val| {
+    let encode_at = |index: usize, value: Val| {
         let mut bytes = Vec::new();
-        encode(&value, &types[at], &mut bytes).unwrap();
+        encode(&value, &types[index], &mut bytes).unwrap();
         bytes
     };
-    assert_eq!(of(1, Val::Variant("some".into(), Some(Box::new(Val::U64(300))))), [1, 0xac, 2]);
-    assert_eq!(of(2, Val::Enum("green".into())), [1]);
-    assert_eq!(of(3, Val::Flags(vec!["b".into(), "i".into()])), [0b10, 1]);
-    assert_eq!(of(4, Val::Result(Ok(Some(Box::new(Val::String("hi".into())))))), b"\0\x02hi");
-    assert_eq!(of(5, Val::Option(None)), [0]);
-    assert_eq!(of(10, Val::S32(-1)), [0x7f]);
+    assert_eq!(encode_at(1, Val::Variant("some".into(), Some(Box::new(Val::U64(300))))), [1, 0xac, 2]);
+    assert_eq!(encode_at(2, Val::Enum("green".into())), [1]);
+    assert_eq!(encode_at(3, Val::Flags(vec!["b".into(), "i".into()])), [0b10, 1]);
+    assert_eq!(encode_at(4, Val::Result(Ok(Some(Box::new(Val::String("hi".into())))))), b"\0\x02hi");
+    assert_eq!(encode_at(5, Val::Option(None)), [0]);
+    assert_eq!(encode_at(10, Val::S32(-1)), [0x7f]);
 }
 
 #[test]
-fn a_value_cut_short_or_followed_by_more_is_refused() {
+fn truncated_input_and_trailing_bytes_are_rejected() {
     let types = types();
     let mut bytes = encoded(&types);
     for len in 0..bytes.len() {
@@ -105,9 +106,10 @@ fn a_value_cut_short_or_followed_by_more_is_refused() {
 }
 
 #[test]
-fn numbers_beyond_their_type_are_refused() {
+fn out_of_range_numbers_are_rejected() {
     let types = types();
-    let refused = |at: usize, bytes: &[u8]| assert!(decode(bytes, &types[at..=at]).is_err(), "{bytes:?}");
+    let refused =
+        |index: usize, bytes: &[u8]| assert!(decode(bytes, &types[index..=index]).is_err(), "{bytes:?}");
     refused(11, &[0x80, 0x80, 0x04]);
     refused(10, &[0x80, 0x80, 0x80, 0x80, 0x08]);
     refused(10, &[0xff; 20]);
@@ -118,7 +120,7 @@ fn numbers_beyond_their_type_are_refused() {
 }
 
 #[test]
-fn a_claimed_length_makes_no_room_that_the_bytes_do_not_fill() {
+fn declared_length_does_not_allocate_more_than_the_input_can_fill() {
     let types = types();
     assert!(matches!(decode(&[0xff, 0xff, 0xff, 0xff, 0x0f], &types[6..7]), Err(CodecError::TooMany)));
     assert!(matches!(decode(&[0xff, 0xff, 0x0f], &types[6..7]), Err(CodecError::Truncated)));
@@ -127,7 +129,7 @@ fn a_claimed_length_makes_no_room_that_the_bytes_do_not_fill() {
 proptest! {
     #[test]
     fn any_bytes_are_values_or_refused(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
-        let types = types_once();
+        let types = cached_types();
         for ty in types {
             if let Ok(values) = decode(&bytes, std::slice::from_ref(ty)) {
                 let mut again = Vec::new();
@@ -139,7 +141,7 @@ proptest! {
 
     #[test]
     fn signed_numbers_come_back(value: i64, small: i32) {
-        let types = types_once();
+        let types = cached_types();
         let narrow = Val::S32(small);
         let mut bytes = Vec::new();
         encode(&narrow, &types[10], &mut bytes).unwrap();
@@ -151,7 +153,7 @@ proptest! {
     }
 }
 
-fn types_once() -> &'static [Type] {
+fn cached_types() -> &'static [Type] {
     static TYPES: std::sync::OnceLock<Vec<Type>> = std::sync::OnceLock::new();
     TYPES.get_or_init(types)
 }

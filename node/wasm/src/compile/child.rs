@@ -1,35 +1,38 @@
-//! The compile child: this very executable, started again to do one thing.
+//! The compiler child process, which is this executable started again to compile one component.
 //!
-//! A component can be built to make its compiler take all memory or all day, and a
-//! compiler can have faults. So it runs in a process that limits itself before it
-//! reads a byte, has no environment and no files, and dies with its parent.
+//! A malicious component can make the compiler use unbounded memory or time, and the compiler may have bugs.
+//! Compilation therefore runs in a process that applies resource limits before reading the component, has no
+//! environment variables or files, and is killed when its parent exits.
 
 use super::engine;
-use super::request::Order;
+use super::request::CompileRequest;
 use crate::component::outline::Outline;
 use crate::limit;
 use rustix::process::{Resource, Rlimit, Signal, set_parent_process_death_signal, setrlimit};
 use std::io::{self, Read, Write};
 use std::process::ExitCode;
 
-/// The first argument of the process that is to be a compile child.
+/// The first command-line argument, which makes the executable act as the compiler child process.
 pub const COMPILE_ARGUMENT: &str = "__compile";
 
-/// Files that the child may have open: the three it is given and what its threads look up.
+/// Maximum number of open files in the child: the three standard streams, plus those that its threads open
+/// for lookups.
 const FILES_MAX: u64 = 32;
-/// How much the child stands behind the node's own work.
+/// Niceness of the child, which gives the node's own work priority.
 const NICE: i32 = 10;
-/// Processor time between the signal that says why and the one that nothing outlives.
+/// CPU time between `SIGXCPU`, which identifies the cause, and `SIGKILL`.
 const CPU_GRACE_SECONDS: u64 = 5;
 
-/// What `main` does first when its first argument is [`COMPILE_ARGUMENT`]: before
-/// threads, runtimes and files. Reads an order and a component on standard input and
-/// writes machine code on standard output, or the reason why not on standard error.
+/// Entry point of the compiler child process.
+///
+/// `main` must call this when its first argument is [`COMPILE_ARGUMENT`], before starting threads or runtimes
+/// or opening files. Reads the resource limits and a component from standard input, and writes machine code
+/// to standard output or an error message to standard error.
 pub fn compile_child_main() -> ExitCode {
     match compile() {
         Ok(()) => ExitCode::SUCCESS,
-        Err(why) => {
-            let _ = writeln!(io::stderr(), "{why}");
+        Err(reason) => {
+            let _ = writeln!(io::stderr(), "{reason}");
             ExitCode::FAILURE
         }
     }
@@ -37,36 +40,44 @@ pub fn compile_child_main() -> ExitCode {
 
 fn compile() -> Result<(), String> {
     let mut input = io::stdin().lock();
-    confine(Order::read(&mut input)?).map_err(|e| format!("the compiler cannot limit itself: {e}"))?;
+    apply_resource_limits(CompileRequest::read(&mut input)?)
+        .map_err(|e| format!("cannot apply resource limits to the compiler: {e}"))?;
     let mut wasm = Vec::new();
-    let most = orbweave_model::limit::COMPONENT_BYTES_MAX;
-    input.take(most + 1).read_to_end(&mut wasm).map_err(|e| format!("the component cannot be read: {e}"))?;
-    if wasm.len() as u64 > most {
-        return Err(format!("the component has more than {} MiB", most >> 20));
+    let max_bytes = orbweave_model::limit::COMPONENT_BYTES_MAX;
+    input
+        .take(max_bytes + 1)
+        .read_to_end(&mut wasm)
+        .map_err(|e| format!("the component cannot be read: {e}"))?;
+    if wasm.len() as u64 > max_bytes {
+        return Err(format!("the component exceeds {} MiB", max_bytes >> 20));
     }
-    let concurrent = Outline::of(&wasm).map_err(|e| e.to_string())?.concurrent;
-    let engine = engine::compiling(concurrent).map_err(|e| format!("{e:#}"))?;
+    let concurrent = Outline::parse(&wasm).map_err(|e| e.to_string())?.concurrent;
+    let engine = engine::for_compilation(concurrent).map_err(|e| format!("{e:#}"))?;
     let code = engine.precompile_component(&wasm).map_err(|e| format!("{e:#}"))?;
     if code.len() as u64 > limit::ARTEFACT_BYTES_MAX {
-        return Err(format!("its machine code has more than {} MiB", limit::ARTEFACT_BYTES_MAX >> 20));
+        return Err(format!("the compiled code exceeds {} MiB", limit::ARTEFACT_BYTES_MAX >> 20));
     }
     let mut output = io::stdout().lock();
-    output.write_all(&code).and_then(|()| output.flush()).map_err(|e| format!("nobody takes the code: {e}"))
+    output
+        .write_all(&code)
+        .and_then(|()| output.flush())
+        .map_err(|e| format!("cannot write the compiled code: {e}"))
 }
 
-fn confine(order: Order) -> rustix::io::Result<()> {
-    let to = |most| Rlimit { current: Some(most), maximum: Some(most) };
+fn apply_resource_limits(order: CompileRequest) -> rustix::io::Result<()> {
+    let fixed_limit = |value| Rlimit { current: Some(value), maximum: Some(value) };
     set_parent_process_death_signal(Some(Signal::KILL))?;
-    // Where the machine runs out of memory, this process goes before the node and its guests.
+    // If the machine runs out of memory, have the kernel kill this process before the node and its guests.
     let _ = std::fs::write("/proc/self/oom_score_adj", "1000");
-    // What it can write to, not its address space: of that, each thread reserves far more than it uses.
-    setrlimit(Resource::Data, to(order.memory_bytes))?;
-    let killed = order.cpu_seconds.saturating_add(CPU_GRACE_SECONDS);
-    setrlimit(Resource::Cpu, Rlimit { current: Some(order.cpu_seconds), maximum: Some(killed) })?;
-    setrlimit(Resource::Core, to(0))?;
-    setrlimit(Resource::Fsize, to(0))?;
-    setrlimit(Resource::Nofile, to(FILES_MAX))?;
-    // Politeness, not a limit: go on without it.
+    // Limit writable memory rather than address space, because each thread reserves far more address space
+    // than it uses.
+    setrlimit(Resource::Data, fixed_limit(order.memory_bytes))?;
+    let hard_cpu_limit = order.cpu_seconds.saturating_add(CPU_GRACE_SECONDS);
+    setrlimit(Resource::Cpu, Rlimit { current: Some(order.cpu_seconds), maximum: Some(hard_cpu_limit) })?;
+    setrlimit(Resource::Core, fixed_limit(0))?;
+    setrlimit(Resource::Fsize, fixed_limit(0))?;
+    setrlimit(Resource::Nofile, fixed_limit(FILES_MAX))?;
+    // Lowering the priority is optional, so ignore errors.
     let _ = rustix::process::nice(NICE);
     Ok(())
 }

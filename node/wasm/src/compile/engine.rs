@@ -1,22 +1,23 @@
-//! wasmtime's configurations, each with and without concurrent tasks: the node runs on a pool,
-//! the compile child on demand. Both make the same code, which their equal compatibility hash
-//! witnesses.
+//! wasmtime engine configurations, each with and without support for concurrent tasks.
+//!
+//! The node uses the pooling allocator, and the compiler child process uses on-demand allocation. Both
+//! produce the same code, as shown by their equal compatibility hashes.
 
 use crate::limit;
 use std::hash::{Hash, Hasher};
 use std::num::NonZeroUsize;
 use wasmtime::{Config, Enabled, Engine, InstanceAllocationStrategy, PoolingAllocationConfig};
 
-/// Memory of a slot that is wiped in place rather than given back to the kernel.
+/// Bytes of linear memory per pool slot that are zeroed in place rather than returned to the kernel.
 const MEMORY_KEEP_RESIDENT_BYTES: usize = 512 * 1024;
-/// The same for a table.
+/// Bytes of each table that are zeroed in place rather than returned to the kernel.
 const TABLE_KEEP_RESIDENT_BYTES: usize = 64 * 1024;
-/// Slots kept warm for components that are not running.
+/// Maximum number of pool slots kept warm for components that are not running.
 const UNUSED_WARM_SLOTS_MAX: u32 = 64;
-/// Frames of a trap's backtrace.
+/// Maximum number of frames in a trap's backtrace.
 const BACKTRACE_FRAMES_MAX: usize = 16;
 
-fn common(concurrent: bool) -> Config {
+fn base_config(concurrent: bool) -> Config {
     let mut config = Config::new();
     config.concurrency_support(concurrent);
     config.epoch_interruption(true);
@@ -24,9 +25,9 @@ fn common(concurrent: bool) -> Config {
     config
 }
 
-/// The engine that instances run on.
-pub(crate) fn running(instances: u32, concurrent: bool) -> wasmtime::Result<Engine> {
-    // A task that waits keeps its stack, and others of its instance go on beside it.
+/// Creates the engine that runs instances.
+pub(crate) fn for_execution(instances: u32, concurrent: bool) -> wasmtime::Result<Engine> {
+    // A waiting task keeps its stack while other tasks of the same instance run.
     let stacks = if concurrent { instances * limit::STACKS_PER_CONCURRENT_INSTANCE } else { instances };
     let mut pool = PoolingAllocationConfig::new();
     pool.total_component_instances(instances)
@@ -44,21 +45,22 @@ pub(crate) fn running(instances: u32, concurrent: bool) -> wasmtime::Result<Engi
         .linear_memory_keep_resident(MEMORY_KEEP_RESIDENT_BYTES)
         .table_keep_resident(TABLE_KEEP_RESIDENT_BYTES)
         .pagemap_scan(Enabled::Auto);
-    let mut config = common(concurrent);
+    let mut config = base_config(concurrent);
     config.allocation_strategy(InstanceAllocationStrategy::Pooling(pool));
     Engine::new(&config)
 }
 
-/// The engine of the compile child. A pool's reservation would not fit its address space.
-pub(crate) fn compiling(concurrent: bool) -> wasmtime::Result<Engine> {
-    let mut config = common(concurrent);
+/// Creates the engine for the compiler child process. It allocates on demand, because a pool's reservation
+/// would not fit in the child's address space.
+pub(crate) fn for_compilation(concurrent: bool) -> wasmtime::Result<Engine> {
+    let mut config = base_config(concurrent);
     config.allocation_strategy(InstanceAllocationStrategy::OnDemand);
     Engine::new(&config)
 }
 
-/// What code must agree on to be loaded by this engine: wasmtime's version, the
-/// compiler's settings and the processor's features.
-pub(crate) fn compatibility(engine: &Engine) -> [u8; 32] {
+/// Returns a hash of everything that compiled code must match to be loaded by `engine`: the wasmtime version,
+/// compiler settings and CPU features.
+pub(crate) fn compatibility_hash(engine: &Engine) -> [u8; 32] {
     struct Blake3(blake3::Hasher);
     impl Hasher for Blake3 {
         fn write(&mut self, bytes: &[u8]) {

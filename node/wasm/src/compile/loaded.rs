@@ -1,43 +1,43 @@
 //! The result of loading a component.
 
 use crate::component::outline::Outline;
-use crate::files::Packed;
+use crate::files::PackedAssets;
 use orbweave_model::Hash;
 use std::sync::Arc;
 use std::time::Duration;
 use wasmtime::component::Component;
 
-/// A component as machine code, ready to be started. Nothing of it has run.
+/// A compiled component that is ready to start. None of its code has run yet.
 #[derive(Clone)]
 pub struct Loaded {
     pub(crate) component: Component,
     pub(crate) name: String,
     pub(crate) outline: Arc<Outline>,
-    pub(crate) assets: Option<Packed>,
+    pub(crate) assets: Option<PackedAssets>,
     pub(crate) hash: Hash,
     pub(crate) from_cache: bool,
-    pub(crate) compile: Duration,
-    pub(crate) bytes: u64,
+    pub(crate) compile_time: Duration,
+    pub(crate) code_bytes: u64,
 }
 
 impl Loaded {
-    /// The BLAKE3 hash of the component.
+    /// Returns the BLAKE3 hash of the component.
     pub fn hash(&self) -> Hash {
         self.hash
     }
 
-    /// Whether it came from the cache.
+    /// Returns whether the machine code came from the cache.
     pub fn from_cache(&self) -> bool {
         self.from_cache
     }
 
-    /// How long compiling took, or reading the cache.
+    /// Returns the time spent compiling the component or reading it from the cache.
     pub fn compile_time(&self) -> Duration {
-        self.compile
+        self.compile_time
     }
 
-    /// The size of its machine code.
+    /// Returns the size of the machine code in bytes.
     pub fn bytes(&self) -> u64 {
-        self.bytes
+        self.code_bytes
     }
 }

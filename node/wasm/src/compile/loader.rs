@@ -1,8 +1,8 @@
-//! From a component to its machine code: found in the cache, awaited from whoever is
-//! compiling it on this machine, or compiled.
+//! Loads a component's machine code from the cache, waits for a compilation in progress on this machine, or
+//! compiles the component.
 
 use super::parent::compile;
-use crate::cache::{Begun, Cache, Store, Turn, Waited};
+use crate::cache::{Cache, CacheDirs, CompileLock, LockAttempt, WaitOutcome};
 use crate::config::RuntimeConfig;
 use crate::error::LoadError;
 use crate::limit;
@@ -11,116 +11,120 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
 
-/// Finds or makes the machine code of one runtime.
+/// Loads machine code for one runtime, from the cache or by compiling.
 pub(crate) struct Loader {
     config: RuntimeConfig,
-    store: Arc<Store>,
-    compiles: Semaphore,
+    store: Arc<CacheDirs>,
+    compile_permits: Semaphore,
 }
 
-/// What is to be loaded.
+/// A component to load.
 #[derive(Clone, Copy)]
-pub(crate) struct Wanted<'a> {
-    /// Under which its machine code is kept: the component, and all that the code depends on.
+pub(crate) struct LoadRequest<'a> {
+    /// Cache key of the machine code: a hash of the component and everything else that the code depends on.
     pub key: Hash,
     pub component: Hash,
     pub wasm: &'a [u8],
 }
 
 impl Loader {
-    pub(crate) fn store(&self) -> &Store {
+    pub(crate) fn store(&self) -> &CacheDirs {
         &self.store
     }
 
-    pub(crate) fn new(config: RuntimeConfig, store: Store) -> Self {
-        Self { config, store: Arc::new(store), compiles: Semaphore::new(limit::COMPILES_MAX) }
+    pub(crate) fn new(config: RuntimeConfig, store: CacheDirs) -> Self {
+        Self { config, store: Arc::new(store), compile_permits: Semaphore::new(limit::COMPILES_MAX) }
     }
 
-    /// What `open` makes of the machine code, and whether that had been compiled before.
+    /// Passes the component's machine code to `open`. Returns the result, and whether the code came from the
+    /// cache.
     pub(crate) async fn load<T: Send + 'static>(
         &self,
-        wanted: Wanted<'_>,
+        request: LoadRequest<'_>,
         open: impl Fn(&[u8]) -> wasmtime::Result<T> + Clone + Send + 'static,
     ) -> Result<(T, bool), LoadError> {
-        let Wanted { key, component, .. } = wanted;
-        self.store.note_key(component, key);
+        let LoadRequest { key, component, .. } = request;
+        self.store.record_key(component, key);
         let store = Arc::clone(&self.store);
-        let cache = blocking(component, move || store.open()).await?;
+        let cache = run_blocking(component, move || store.open()).await?;
         let failed = |why: String| LoadError::Compiler { component, why };
-        let mut waits = true;
+        let mut should_wait = true;
         loop {
-            if let Some(found) = cached(cache.as_ref(), wanted, &open).await? {
+            if let Some(found) = load_cached(cache.as_ref(), request, &open).await? {
                 return Ok((found, true));
             }
-            // First a place among those that compile here, then the turn: who holds the turn works.
-            let place = self.compiles.acquire().await.map_err(|e| failed(e.to_string()))?;
-            let begun = cache.as_ref().filter(|_| waits).map(|cache| cache.begin(&key));
-            let turn = match begun {
-                Some(Ok(Begun::Mine(turn))) => turn,
-                Some(Ok(Begun::Other(other))) => {
-                    drop(place);
-                    match other.ended().await {
-                        Waited::Over(note) => match noted(&note, component, &self.config) {
+            // Acquire a local compile permit before the cache lock, so that the lock's holder is always
+            // compiling.
+            let permit = self.compile_permits.acquire().await.map_err(|e| failed(e.to_string()))?;
+            let lock_attempt = cache.as_ref().filter(|_| should_wait).map(|cache| cache.try_lock(&key));
+            let compile_lock = match lock_attempt {
+                Some(Ok(LockAttempt::Acquired(compile_lock))) => compile_lock,
+                Some(Ok(LockAttempt::Contended(other))) => {
+                    drop(permit);
+                    match other.wait().await {
+                        WaitOutcome::Released(note) => match decode_failure(&note, component, &self.config) {
                             Some(error) => return Err(error),
                             None => continue,
                         },
-                        Waited::Frozen => {
-                            waits = false;
+                        WaitOutcome::Stalled => {
+                            should_wait = false;
                             continue;
                         }
                     }
                 }
-                // Where nothing can be written there are no turns.
-                Some(Err(_)) | None => Turn::alone(),
+                // A cache that is not writable has no locks.
+                Some(Err(_)) | None => CompileLock::unshared(),
             };
-            // It may have been made between the look and the turn.
-            if let Some(found) = cached(cache.as_ref(), wanted, &open).await? {
+            // Another process may have compiled the component between the lookup and the lock.
+            if let Some(found) = load_cached(cache.as_ref(), request, &open).await? {
                 return Ok((found, true));
             }
-            let made = turn.work(self.make(cache, wanted, open)).await;
-            if let Some(note) = made.as_ref().err().and_then(note) {
-                turn.fail(&note);
+            let compiled =
+                compile_lock.run_with_heartbeat(self.compile_and_cache(cache, request, open)).await;
+            if let Some(note) = compiled.as_ref().err().and_then(encode_failure) {
+                compile_lock.fail(&note);
             }
-            return made.map(|made| (made, false));
+            return compiled.map(|compiled| (compiled, false));
         }
     }
 
-    async fn make<T: Send + 'static>(
+    async fn compile_and_cache<T: Send + 'static>(
         &self,
         cache: Option<Cache>,
-        wanted: Wanted<'_>,
+        request: LoadRequest<'_>,
         open: impl Fn(&[u8]) -> wasmtime::Result<T> + Send + 'static,
     ) -> Result<T, LoadError> {
-        let Wanted { key, component, wasm } = wanted;
+        let LoadRequest { key, component, wasm } = request;
         let code = compile(&self.config, component, wasm).await?;
-        let made = blocking(component, move || {
+        let compiled = run_blocking(component, move || {
             if let Some(Err(error)) = cache.map(|cache| cache.put(&key, &code)) {
-                tracing::warn!(%error, "a compiled component cannot be kept and will be compiled again");
+                tracing::warn!(%error, "cannot cache a compiled component; it will be compiled again");
             }
             open(&code)
         });
-        let why = |e| format!("its code cannot be loaded: {e:#}");
-        made.await?.map_err(|e| LoadError::Compiler { component, why: why(e) })
+        let why = |e| format!("cannot load the compiled code: {e:#}");
+        compiled.await?.map_err(|e| LoadError::Compiler { component, why: why(e) })
     }
 }
 
-async fn cached<T: Send + 'static>(
+async fn load_cached<T: Send + 'static>(
     cache: Option<&Cache>,
-    wanted: Wanted<'_>,
+    request: LoadRequest<'_>,
     open: &(impl Fn(&[u8]) -> wasmtime::Result<T> + Clone + Send + 'static),
 ) -> Result<Option<T>, LoadError> {
     let Some(cache) = cache.cloned() else { return Ok(None) };
-    let (key, open) = (wanted.key, open.clone());
-    blocking(wanted.component, move || {
+    let (key, open) = (request.key, open.clone());
+    run_blocking(request.component, move || {
         open(&cache.get(&key)?)
-            .inspect_err(|error| tracing::warn!(%error, "a cached compilation is not for this engine"))
+            .inspect_err(|error| tracing::warn!(%error, "cached code is incompatible with this engine"))
             .ok()
     })
     .await
 }
 
-/// What others who wait for the same component are told: that it fails for them too.
-fn note(error: &LoadError) -> Option<String> {
+/// Encodes an error for other processes that wait for the same component. Returns `None` if the error might
+/// not apply to them.
+fn encode_failure(error: &LoadError) -> Option<String> {
     match error {
         LoadError::Invalid { why, .. } => Some(format!("invalid {why}")),
         LoadError::TooSlow { limit, .. } => Some(format!("time {}", limit.as_millis())),
@@ -130,9 +134,10 @@ fn note(error: &LoadError) -> Option<String> {
     }
 }
 
-/// The error that a note stands for, unless this runtime gives the compiler more.
-fn noted(note: &str, component: Hash, config: &RuntimeConfig) -> Option<LoadError> {
-    let (kind, value) = note.split_once(' ').unwrap_or((note, ""));
+/// Decodes another process's compile failure. Returns `None` if this runtime has higher compiler limits and
+/// might succeed.
+fn decode_failure(failure: &str, component: Hash, config: &RuntimeConfig) -> Option<LoadError> {
+    let (kind, value) = failure.split_once(' ').unwrap_or((failure, ""));
     match kind {
         "invalid" => Some(LoadError::Invalid { component, why: value.to_owned() }),
         "time" => {
@@ -141,16 +146,16 @@ fn noted(note: &str, component: Hash, config: &RuntimeConfig) -> Option<LoadErro
         }
         "memory" => {
             let limit_bytes = value.parse().ok()?;
-            let is_more = limit_bytes >= config.compile_memory_bytes;
-            is_more.then_some(LoadError::TooMuchMemory { component, limit_bytes })
+            let applies = limit_bytes >= config.compile_memory_bytes;
+            applies.then_some(LoadError::TooMuchMemory { component, limit_bytes })
         }
         "large" => Some(LoadError::TooLarge { component }),
         _ => None,
     }
 }
 
-/// Works on a thread that nobody else waits for.
-pub(crate) async fn blocking<T: Send + 'static>(
+/// Runs `work` on tokio's blocking thread pool.
+pub(crate) async fn run_blocking<T: Send + 'static>(
     component: Hash,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, LoadError> {
@@ -162,7 +167,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_failure_is_passed_on_to_those_who_give_the_compiler_no_more() {
+    fn compile_failure_is_shared_unless_the_waiter_has_higher_limits() {
         let component = Hash([1; 32]);
         let config = RuntimeConfig {
             cache_dir: "cache".into(),
@@ -178,10 +183,10 @@ mod tests {
             LoadError::TooSlow { component, limit: Duration::from_secs(10) },
             LoadError::TooMuchMemory { component, limit_bytes: 200 },
         ] {
-            assert_eq!(noted(&note(&error).unwrap(), component, &config), Some(error));
+            assert_eq!(decode_failure(&encode_failure(&error).unwrap(), component, &config), Some(error));
         }
         for less in ["time 9999", "memory 99", "time", "", "what"] {
-            assert_eq!(noted(less, component, &config), None, "{less}");
+            assert_eq!(decode_failure(less, component, &config), None, "{less}");
         }
     }
 }

@@ -1,20 +1,20 @@
-//! Whether a compile child gets on, by its processor time: on a busy machine a good one may
-//! have few turns for long, which no clock can tell from one that hangs.
+//! Detects a hung compiler process by its CPU time. On a busy machine a healthy process may rarely be
+//! scheduled, which a wall-clock timeout cannot distinguish from a hang.
 
 use std::time::Duration;
 
-/// Between two looks.
-const LOOK: Duration = Duration::from_secs(1);
-/// So many looks without any processor time in between, and it hangs. Looks are counted and not
-/// time: after a suspension of the machine, which stops both processes, only one has passed.
-pub(crate) const IDLE_LOOKS_MAX: u32 = 120;
+/// Interval between checks of the process's CPU time.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// Number of consecutive polls without CPU progress after which the process is considered hung. Counting
+/// polls instead of time means that a machine suspension, which stops both processes, counts only once.
+pub(crate) const IDLE_POLLS_MAX: u32 = 120;
 
-/// Ends when the process hangs.
-pub(crate) async fn stalled(pid: u32) {
+/// Waits until the process hangs.
+pub(crate) async fn wait_for_stall(pid: u32) {
     let mut progress = Progress::default();
     loop {
-        tokio::time::sleep(LOOK).await;
-        if progress.stalled_at(cpu_ticks(pid)) {
+        tokio::time::sleep(POLL_INTERVAL).await;
+        if progress.check_stalled(cpu_ticks(pid)) {
             return;
         }
     }
@@ -23,25 +23,26 @@ pub(crate) async fn stalled(pid: u32) {
 #[derive(Default)]
 struct Progress {
     cpu_ticks: Option<u64>,
-    idle_looks: u32,
+    idle_polls: u32,
 }
 
 impl Progress {
-    fn stalled_at(&mut self, cpu_ticks: Option<u64>) -> bool {
-        self.idle_looks = if cpu_ticks == self.cpu_ticks { self.idle_looks + 1 } else { 0 };
+    fn check_stalled(&mut self, cpu_ticks: Option<u64>) -> bool {
+        self.idle_polls = if cpu_ticks == self.cpu_ticks { self.idle_polls + 1 } else { 0 };
         self.cpu_ticks = cpu_ticks;
-        self.idle_looks >= IDLE_LOOKS_MAX
+        self.idle_polls >= IDLE_POLLS_MAX
     }
 }
 
-/// Processor time of all threads of a process, in the kernel's ticks (proc_pid_stat(5)).
+/// Returns the CPU time of all threads of a process, in clock ticks (proc_pid_stat(5)).
 fn cpu_ticks(pid: u32) -> Option<u64> {
-    /// `utime` is field 14 and `stime` 15; behind the name follows field 3.
-    const USER_TIME: usize = 14 - 3;
+    /// Index of `utime` (field 14) among the fields after the name, which start at field 3. `stime` follows
+    /// it.
+    const UTIME_INDEX: usize = 14 - 3;
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-    // The name may hold blanks and brackets itself.
+    // The name may itself contain spaces and parentheses.
     let (_, fields) = stat.rsplit_once(')')?;
-    let mut times = fields.split_ascii_whitespace().skip(USER_TIME).map(|field| field.parse::<u64>().ok());
+    let mut times = fields.split_ascii_whitespace().skip(UTIME_INDEX).map(|field| field.parse::<u64>().ok());
     Some(times.next()?? + times.next()??)
 }
 
@@ -50,13 +51,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_looks_without_any_processor_time_in_a_row_are_a_stall() {
+    fn only_consecutive_idle_polls_count_as_a_stall() {
         let mut progress = Progress::default();
         // One tick of ten milliseconds in two minutes is progress.
         for ticks in 1..=3 {
-            assert!((0..IDLE_LOOKS_MAX).all(|_| !progress.stalled_at(Some(ticks))), "{ticks}");
+            assert!((0..IDLE_POLLS_MAX).all(|_| !progress.check_stalled(Some(ticks))), "{ticks}");
         }
-        assert!(progress.stalled_at(Some(3)));
+        assert!(progress.check_stalled(Some(3)));
     }
 
     #[test]

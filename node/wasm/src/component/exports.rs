@@ -1,4 +1,4 @@
-//! What a component offers, and how its functions are found by name.
+//! Inspects a component's exports and resolves its functions by name.
 
 use super::wit;
 use crate::error::CallError;
@@ -8,61 +8,64 @@ use wasmtime::component::types::{ComponentFunc, ComponentItem};
 use wasmtime::component::{Component, ComponentExportIndex, Type};
 
 /// The exports that make a component an HTTP service.
-const HTTP_HANDLERS: [(&str, Wasi); 2] =
-    [("wasi:http/incoming-handler@0.2.", Wasi::P2), ("wasi:http/handler@0.3.", Wasi::P3)];
+const HTTP_HANDLERS: [(&str, WasiVersion); 2] =
+    [("wasi:http/incoming-handler@0.2.", WasiVersion::P2), ("wasi:http/handler@0.3.", WasiVersion::P3)];
 /// The exports that make a component a program.
-const PROGRAMS: [(&str, Wasi); 2] = [("wasi:cli/run@0.2.", Wasi::P2), ("wasi:cli/run@0.3.", Wasi::P3)];
-/// The exports by which a component gets messages.
-const MESSAGE_HANDLERS: [(&str, Wasi); 2] =
-    [("wasmcloud:messaging/handler@0.2.", Wasi::P2), ("wasmcloud:messaging/handler@0.3.", Wasi::P3)];
-/// Names offered in an error.
-const OFFERED_MAX: usize = 20;
+const PROGRAMS: [(&str, WasiVersion); 2] =
+    [("wasi:cli/run@0.2.", WasiVersion::P2), ("wasi:cli/run@0.3.", WasiVersion::P3)];
+/// The exports that make a component a message handler.
+const MESSAGE_HANDLERS: [(&str, WasiVersion); 2] = [
+    ("wasmcloud:messaging/handler@0.2.", WasiVersion::P2),
+    ("wasmcloud:messaging/handler@0.3.", WasiVersion::P3),
+];
+/// Maximum number of function names suggested in an error.
+const SUGGESTIONS_MAX: usize = 20;
 
-/// A series of versions of WASI.
+/// A WASI version series.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Wasi {
-    /// 0.2
+pub(crate) enum WasiVersion {
+    /// WASI 0.2.
     P2,
-    /// 0.3
+    /// WASI 0.3.
     P3,
 }
 
-/// Whether a component with this export answers HTTP requests.
+/// Returns whether a component with this export handles HTTP requests.
 pub fn is_http_handler(export: &str) -> bool {
-    version_of(export, HTTP_HANDLERS).is_some()
+    export_version(export, HTTP_HANDLERS).is_some()
 }
 
-/// Whether a component with this export runs to an end, as a program.
+/// Returns whether a component with this export is a program that runs to completion.
 pub fn is_program(export: &str) -> bool {
-    version_of(export, PROGRAMS).is_some()
+    export_version(export, PROGRAMS).is_some()
 }
 
-/// Whether a component with this export gets messages.
+/// Returns whether a component with this export receives messages.
 pub fn is_message_handler(export: &str) -> bool {
-    version_of(export, MESSAGE_HANDLERS).is_some()
+    export_version(export, MESSAGE_HANDLERS).is_some()
 }
 
-/// What a service offers.
+/// Description of a service's exports.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Exports {
-    /// Whether it answers HTTP requests.
+    /// Whether the component handles HTTP requests.
     pub http: bool,
-    /// Whether it runs to an end, as a program.
+    /// Whether the component is a program that runs to completion.
     pub program: bool,
-    /// Its functions, in the order of their names.
+    /// The exported functions, sorted by name.
     pub functions: Vec<FunctionInfo>,
 }
 
-/// One exported function.
+/// Description of an exported function.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FunctionInfo {
-    /// Its full name, `package:ns/iface@version.func` or `func`.
+    /// The function's full name: `package:ns/iface@version.func` or `func`.
     pub name: String,
     /// Name and WIT type of each parameter.
     pub params: Vec<(String, String)>,
-    /// The WIT type of its result, if it has one.
+    /// The WIT type of the function's result, if it has one.
     pub result: Option<String>,
-    /// Whether it can be called by name: not where a resource or a stream is passed.
+    /// Whether the function can be called by name. False if it takes or returns a resource or stream.
     pub callable: bool,
 }
 
@@ -77,21 +80,21 @@ impl std::fmt::Display for FunctionInfo {
     }
 }
 
-/// A function of one service, resolved. It stays good for every replica of the same release.
+/// Identifies a resolved function of a service. Valid for every replica of the same release.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct FunctionId(pub u32);
 
-/// A function with what calling it needs.
+/// The export index and types needed to call a function.
 pub(crate) struct Function {
     pub(crate) index: ComponentExportIndex,
     pub(crate) params: Vec<(String, Type)>,
     pub(crate) results: Vec<Type>,
-    pub(crate) shape: Shape,
+    pub(crate) signature_kind: SignatureKind,
 }
 
-/// Signatures that have a typed path: no dynamic value is made of each byte.
+/// Function signatures that have a typed call path, which avoids creating a dynamic value for each byte.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Shape {
+pub(crate) enum SignatureKind {
     StringToString,
     StringToBytes,
     BytesToBytes,
@@ -101,33 +104,33 @@ pub(crate) enum Shape {
     Other,
 }
 
-/// The exports of one component, ready to be called.
-pub(crate) struct Table {
+/// Lookup table of a component's callable exports.
+pub(crate) struct ExportTable {
     pub(crate) exports: Exports,
-    /// The version in which it answers HTTP requests.
-    pub(crate) http: Option<Wasi>,
-    /// The version in which it is a program.
-    pub(crate) program: Option<Wasi>,
-    /// The version of the interface by which it gets messages.
-    pub(crate) messages: Option<Wasi>,
+    /// WASI version of the HTTP handler, if the component exports one.
+    pub(crate) http: Option<WasiVersion>,
+    /// WASI version of the program entry point, if the component exports one.
+    pub(crate) program: Option<WasiVersion>,
+    /// WASI version of the message handler, if the component exports one.
+    pub(crate) messages: Option<WasiVersion>,
     functions: Vec<Function>,
-    /// Every way to name a function.
-    names: BTreeMap<String, Vec<u32>>,
+    /// Maps every accepted spelling of a name to the IDs of the matching functions.
+    ids_by_name: BTreeMap<String, Vec<u32>>,
 }
 
-impl Table {
-    pub(crate) fn of(component: &Component, engine: &Engine) -> Self {
+impl ExportTable {
+    pub(crate) fn from_component(component: &Component, engine: &Engine) -> Self {
         let mut found = Vec::new();
         let (mut http, mut program, mut messages) = (None, None, None);
         for (name, item) in component.component_type().exports(engine) {
-            messages = messages.max(version_of(name, MESSAGE_HANDLERS));
+            messages = messages.max(export_version(name, MESSAGE_HANDLERS));
             match item.ty {
                 ComponentItem::ComponentFunc(ty) => found.push((None, name.to_owned(), ty)),
-                ComponentItem::ComponentInstance(_) if version_of(name, HTTP_HANDLERS).is_some() => {
-                    http = http.max(version_of(name, HTTP_HANDLERS));
+                ComponentItem::ComponentInstance(_) if export_version(name, HTTP_HANDLERS).is_some() => {
+                    http = http.max(export_version(name, HTTP_HANDLERS));
                 }
-                ComponentItem::ComponentInstance(_) if version_of(name, PROGRAMS).is_some() => {
-                    program = program.max(version_of(name, PROGRAMS));
+                ComponentItem::ComponentInstance(_) if export_version(name, PROGRAMS).is_some() => {
+                    program = program.max(export_version(name, PROGRAMS));
                 }
                 ComponentItem::ComponentInstance(instance) => {
                     for (func, item) in instance.exports(engine) {
@@ -146,7 +149,7 @@ impl Table {
             program,
             messages,
             functions: Vec::new(),
-            names: BTreeMap::new(),
+            ids_by_name: BTreeMap::new(),
         };
         for (interface, func, ty) in found {
             let instance = match &interface {
@@ -154,13 +157,19 @@ impl Table {
                 None => None,
             };
             if let Some(index) = component.get_export_index(instance.as_ref(), func.as_str()) {
-                table.add(interface.as_deref(), &func, &ty, index);
+                table.add_function(interface.as_deref(), &func, &ty, index);
             }
         }
         table
     }
 
-    fn add(&mut self, interface: Option<&str>, func: &str, ty: &ComponentFunc, index: ComponentExportIndex) {
+    fn add_function(
+        &mut self,
+        interface: Option<&str>,
+        func: &str,
+        ty: &ComponentFunc,
+        index: ComponentExportIndex,
+    ) {
         let params: Vec<(String, Type)> = ty.params().map(|(name, ty)| (name.to_owned(), ty)).collect();
         let results: Vec<Type> = ty.results().collect();
         let callable = params.iter().map(|p| &p.1).chain(&results).all(wit::is_plain);
@@ -168,20 +177,20 @@ impl Table {
         let id = u32::try_from(self.functions.len()).unwrap_or(u32::MAX);
         self.exports.functions.push(FunctionInfo {
             name: names[0].clone(),
-            params: params.iter().map(|(name, ty)| (name.clone(), wit::text(ty))).collect(),
-            result: results.first().map(wit::text),
+            params: params.iter().map(|(name, ty)| (name.clone(), wit::format_type(ty))).collect(),
+            result: results.first().map(wit::format_type),
             callable,
         });
         for name in names {
-            self.names.entry(name).or_default().push(id);
+            self.ids_by_name.entry(name).or_default().push(id);
         }
-        let shape = Shape::of(&params, &results);
-        self.functions.push(Function { index, params, results, shape });
+        let shape = SignatureKind::from_types(&params, &results);
+        self.functions.push(Function { index, params, results, signature_kind: shape });
     }
 
     /// Finds a function by any of its names.
     pub(crate) fn resolve(&self, name: &str) -> Result<FunctionId, CallError> {
-        let ids = self.names.get(&name.replace('#', ".")).map(Vec::as_slice).unwrap_or_default();
+        let ids = self.ids_by_name.get(&name.replace('#', ".")).map(Vec::as_slice).unwrap_or_default();
         let full = |id: &u32| self.exports.functions.get(*id as usize).map(|f| f.name.clone());
         match ids {
             [id] => {
@@ -190,49 +199,49 @@ impl Table {
                     return Ok(FunctionId(*id));
                 }
                 Err(CallError::NoSuchFunction(format!(
-                    "{info} passes a resource or stream and cannot be called by name"
+                    "{info} takes or returns a resource or stream and cannot be called by name"
                 )))
             }
-            [] => Err(CallError::NoSuchFunction(self.not_found(name))),
+            [] => Err(CallError::NoSuchFunction(self.not_found_message(name))),
             several => Err(CallError::NoSuchFunction(format!(
-                "{name:?} may be any of {}: write one in full",
+                "{name:?} is ambiguous and may be any of {}: use the full name",
                 several.iter().filter_map(full).collect::<Vec<_>>().join(", ")
             ))),
         }
     }
 
-    fn not_found(&self, name: &str) -> String {
-        let offered: Vec<_> = self
+    fn not_found_message(&self, name: &str) -> String {
+        let suggestions: Vec<_> = self
             .exports
             .functions
             .iter()
             .filter(|f| f.callable)
-            .take(OFFERED_MAX)
+            .take(SUGGESTIONS_MAX)
             .map(|f| f.name.as_str())
             .collect();
         let shown: String = name.chars().take(120).collect();
-        match (offered.is_empty(), self.exports.http) {
-            (true, true) => format!("no function {shown:?}: this component only answers HTTP requests"),
+        match (suggestions.is_empty(), self.exports.http) {
+            (true, true) => format!("no function {shown:?}: this component only handles HTTP requests"),
             (true, false) => format!("no function {shown:?}: this component exports none"),
-            (false, _) => format!("no function {shown:?}; there are: {}", offered.join(", ")),
+            (false, _) => format!("no function {shown:?}; available functions: {}", suggestions.join(", ")),
         }
     }
 
     pub(crate) fn get(&self, id: FunctionId) -> Result<(&FunctionInfo, &Function), CallError> {
-        let at = id.0 as usize;
-        match (self.exports.functions.get(at), self.functions.get(at)) {
+        let index = id.0 as usize;
+        match (self.exports.functions.get(index), self.functions.get(index)) {
             (Some(info), Some(function)) if info.callable => Ok((info, function)),
-            _ => Err(CallError::NoSuchFunction(format!("no function has the number {}", id.0))),
+            _ => Err(CallError::NoSuchFunction(format!("no function has the ID {}", id.0))),
         }
     }
 }
 
-/// The version in which this is one of these exports.
-fn version_of(export: &str, entries: [(&str, Wasi); 2]) -> Option<Wasi> {
+/// Returns the WASI version of the entry whose name is a prefix of `export`, if any.
+fn export_version(export: &str, entries: [(&str, WasiVersion); 2]) -> Option<WasiVersion> {
     entries.iter().find(|(name, _)| export.starts_with(name)).map(|(_, version)| *version)
 }
 
-/// The ways to write a function's name, the full one first.
+/// Returns all accepted spellings of a function's name, with the full name first.
 fn spellings(interface: Option<&str>, func: &str) -> Vec<String> {
     let Some(interface) = interface else { return vec![func.to_owned()] };
     let unversioned = interface.split('@').next().unwrap_or(interface);
@@ -246,40 +255,42 @@ fn spellings(interface: Option<&str>, func: &str) -> Vec<String> {
     names
 }
 
-impl Shape {
-    fn of(params: &[(String, Type)], results: &[Type]) -> Self {
-        let ([(_, param)], [result]) = (params, results) else { return Shape::Other };
-        match (plain(param), result) {
-            (Plain::String, Type::Result(r)) => match (r.ok(), r.err()) {
-                (Some(Type::String), Some(Type::String)) => Shape::StringToStringOrError,
-                _ => Shape::Other,
+impl SignatureKind {
+    fn from_types(params: &[(String, Type)], results: &[Type]) -> Self {
+        let ([(_, param)], [result]) = (params, results) else { return SignatureKind::Other };
+        match (type_kind(param), result) {
+            (TypeKind::String, Type::Result(r)) => match (r.ok(), r.err()) {
+                (Some(Type::String), Some(Type::String)) => SignatureKind::StringToStringOrError,
+                _ => SignatureKind::Other,
             },
-            (Plain::Bytes, Type::Result(r)) => match (r.ok(), r.err()) {
-                (Some(ok), Some(Type::String)) if plain(&ok) == Plain::Bytes => Shape::BytesToBytesOrError,
-                _ => Shape::Other,
+            (TypeKind::Bytes, Type::Result(r)) => match (r.ok(), r.err()) {
+                (Some(ok), Some(Type::String)) if type_kind(&ok) == TypeKind::Bytes => {
+                    SignatureKind::BytesToBytesOrError
+                }
+                _ => SignatureKind::Other,
             },
-            (param, result) => match (param, plain(result)) {
-                (Plain::String, Plain::String) => Shape::StringToString,
-                (Plain::String, Plain::Bytes) => Shape::StringToBytes,
-                (Plain::Bytes, Plain::Bytes) => Shape::BytesToBytes,
-                (Plain::Bytes, Plain::String) => Shape::BytesToString,
-                _ => Shape::Other,
+            (param, result) => match (param, type_kind(result)) {
+                (TypeKind::String, TypeKind::String) => SignatureKind::StringToString,
+                (TypeKind::String, TypeKind::Bytes) => SignatureKind::StringToBytes,
+                (TypeKind::Bytes, TypeKind::Bytes) => SignatureKind::BytesToBytes,
+                (TypeKind::Bytes, TypeKind::String) => SignatureKind::BytesToString,
+                _ => SignatureKind::Other,
             },
         }
     }
 }
 
 #[derive(PartialEq, Eq)]
-enum Plain {
+enum TypeKind {
     String,
     Bytes,
     Other,
 }
 
-fn plain(ty: &Type) -> Plain {
+fn type_kind(ty: &Type) -> TypeKind {
     match ty {
-        Type::String => Plain::String,
-        Type::List(list) if list.ty() == Type::U8 => Plain::Bytes,
-        _ => Plain::Other,
+        Type::String => TypeKind::String,
+        Type::List(list) if list.ty() == Type::U8 => TypeKind::Bytes,
+        _ => TypeKind::Other,
     }
 }

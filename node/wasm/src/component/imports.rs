@@ -1,26 +1,27 @@
-//! Which imports the host answers, and for the others what is to be done, in words.
+//! Lists the imports that the host provides, and explains how to satisfy the others.
 
 use super::interfaces::{blobstore, config, keyvalue, logging, messaging};
-use super::outline::{Import, ImportsError, Kind, Outline};
-use crate::error::shortened;
+use super::outline::{Import, ImportKind, ImportsError, Outline};
+use crate::error::truncate_text;
 use std::fmt;
 
-/// Interfaces that the host answers in the versions of one series.
-pub(crate) struct Series {
-    /// What the versions begin with; a number follows.
+/// Interfaces that the host provides in all patch versions of one release series.
+pub(crate) struct VersionSeries {
+    /// Version prefix, which is followed by the patch number.
     pub prefix: &'static str,
-    /// The versions, for people.
+    /// Name of the series, for display.
     pub versions: &'static str,
-    /// Whether only an engine with concurrent tasks has them.
+    /// Whether the interfaces require an engine with concurrent tasks.
     pub concurrent: bool,
-    /// The interfaces, without a version.
+    /// Interface names, without a version.
     pub interfaces: &'static [&'static str],
 }
 
-/// What every component may import, for the sake of guests' standard libraries. Where the manifest grants no files,
-/// there is no directory, and nothing can be opened; each address and each request is refused that it does not grant.
-pub(crate) const ANSWERED: [Series; 2] = [
-    Series {
+/// Interfaces that every component may import, because guests' standard libraries need them. Unless the
+/// manifest grants files, there are no preopened directories and nothing can be opened. Addresses and
+/// requests that it does not grant are denied.
+pub(crate) const PROVIDED_SERIES: [VersionSeries; 2] = [
+    VersionSeries {
         prefix: "0.2.",
         versions: "0.2",
         concurrent: false,
@@ -56,7 +57,7 @@ pub(crate) const ANSWERED: [Series; 2] = [
             "wasi:sockets/udp-create-socket",
         ],
     },
-    Series {
+    VersionSeries {
         prefix: "0.3.",
         versions: "0.3",
         concurrent: true,
@@ -88,95 +89,106 @@ pub(crate) const ANSWERED: [Series; 2] = [
     },
 ];
 
-/// Interfaces that the host answers in these versions alone, most of them drafts.
-struct Exact {
+/// Interfaces that the host provides only in specific versions, most of them drafts.
+struct PinnedInterfaces {
     interfaces: &'static [&'static str],
     versions: &'static [&'static str],
-    /// What a manifest must say for that.
-    lacks: Option<Lacking>,
+    /// The capability that the manifest must grant to use these interfaces.
+    requires: Option<Lacking>,
 }
 
-static EXACT: [Exact; 6] = [
-    Exact { interfaces: &[logging::INTERFACE], versions: &[logging::VERSION], lacks: None },
-    Exact { interfaces: &[config::INTERFACE], versions: config::VERSIONS, lacks: Some(Lacking::Config) },
-    Exact { interfaces: keyvalue::INTERFACES, versions: keyvalue::VERSIONS, lacks: Some(Lacking::Data) },
-    Exact {
+static PINNED_INTERFACES: [PinnedInterfaces; 6] = [
+    PinnedInterfaces { interfaces: &[logging::INTERFACE], versions: &[logging::VERSION], requires: None },
+    PinnedInterfaces {
+        interfaces: &[config::INTERFACE],
+        versions: config::VERSIONS,
+        requires: Some(Lacking::Config),
+    },
+    PinnedInterfaces {
+        interfaces: keyvalue::INTERFACES,
+        versions: keyvalue::VERSIONS,
+        requires: Some(Lacking::Data),
+    },
+    PinnedInterfaces {
         interfaces: blobstore::INTERFACES,
         versions: blobstore::VERSIONS,
-        lacks: Some(Lacking::Containers),
+        requires: Some(Lacking::Containers),
     },
-    Exact {
+    PinnedInterfaces {
         interfaces: &[messaging::CONSUMER.0],
         versions: messaging::CONSUMER.1,
-        lacks: Some(Lacking::Topics),
+        requires: Some(Lacking::Topics),
     },
-    Exact {
+    PinnedInterfaces {
         interfaces: &[messaging::MESSAGES.0],
         versions: messaging::MESSAGES.1,
-        lacks: Some(Lacking::Topics),
+        requires: Some(Lacking::Topics),
     },
 ];
 
-/// The most of a name that an error repeats.
+/// Maximum length of an import name in an error message.
 const NAME_BYTES_MAX: usize = 200;
 
-/// An import that no node answers by itself. Its text names it and what is to be done.
+/// An import that nodes do not provide by default. Its `Display` output names the import and explains the
+/// fix.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UnmetImport {
-    /// As the component names it, with its version.
+    /// The import's name in the component, including its version.
     pub name: String,
-    /// What is missing.
+    /// The requirement that is not met.
     pub lacks: Lacking,
 }
 
-/// What an unmet import lacks.
+/// The requirement that an unmet import is missing.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Lacking {
-    /// A link to a workload that answers it.
+    /// A link to a workload that exports the interface.
     Link,
-    /// A key-value store, or the data that exclusive work has of its own.
+    /// A key-value store, or the slot store of exclusive work.
     Data,
-    /// Containers of objects.
+    /// Object containers.
     Containers,
-    /// Values of configuration.
+    /// Configuration values.
     Config,
-    /// Topics that it may publish to or that it gets.
+    /// Topics to publish or subscribe to.
     Topics,
-    /// A version that nodes have; these are the ones they have.
+    /// A supported version. Contains the versions that nodes support.
     Version(String),
-    /// Anybody: it passes resources or streams, which no link carries, and no node has it.
+    /// A host implementation. Nodes do not provide the interface, and it cannot be linked because it passes
+    /// resources or streams.
     Host,
-    /// An interface around it, by which it could be linked.
+    /// An enclosing interface, which is required for linking.
     Interface,
 }
 
-/// The imports of a component that no node answers by itself, each once, from its bytes alone:
-/// nothing is compiled, so it takes well under a millisecond. Imports that hold types alone need
-/// no answer and are left out.
+/// Returns the imports of a component that nodes do not provide by default, without duplicates. The component
+/// is only parsed, not compiled, so this takes well under a millisecond. Type-only imports need no
+/// implementation and are omitted.
 ///
-/// What a manifest adds is the caller's to judge: [`UnmetImport::is_answered`].
+/// Use [`UnmetImport::is_answered`] to check whether a manifest satisfies an import.
 pub fn unmet_imports(component: &[u8]) -> Result<Vec<UnmetImport>, ImportsError> {
-    Ok(Outline::of(component)?.imports.iter().filter_map(UnmetImport::of).collect())
+    Ok(Outline::parse(component)?.imports.iter().filter_map(UnmetImport::from_import).collect())
 }
 
-/// Whether the host answers this import on an engine with concurrent tasks alone.
+/// Returns whether this import requires an engine with concurrent tasks.
 pub(crate) fn needs_concurrency(import: &str) -> bool {
     let Some((interface, version)) = import.split_once('@') else { return false };
-    let mut series = ANSWERED.iter().filter(|series| series.concurrent && series.has(version));
+    let mut series =
+        PROVIDED_SERIES.iter().filter(|series| series.concurrent && series.contains_version(version));
     series.any(|series| series.interfaces.contains(&interface))
 }
 
 impl UnmetImport {
-    pub(crate) fn of(import: &Import) -> Option<Self> {
+    pub(crate) fn from_import(import: &Import) -> Option<Self> {
         let (interface, version) = import.name.split_once('@').unwrap_or((&import.name, ""));
-        let series = || ANSWERED.iter().filter(|series| series.interfaces.contains(&interface));
-        let exact = EXACT.iter().find(|exact| exact.interfaces.contains(&interface));
-        let lacks = if series().any(|series| series.has(version)) {
+        let series = || PROVIDED_SERIES.iter().filter(|series| series.interfaces.contains(&interface));
+        let exact = PINNED_INTERFACES.iter().find(|exact| exact.interfaces.contains(&interface));
+        let lacks = if series().any(|series| series.contains_version(version)) {
             return None;
         } else if let Some(exact) = exact {
             if exact.versions.contains(&version) {
-                exact.lacks.clone()?
+                exact.requires.clone()?
             } else {
                 Lacking::Version(exact.versions.join(" and "))
             }
@@ -184,16 +196,16 @@ impl UnmetImport {
             Lacking::Version(series().map(|series| series.versions).collect::<Vec<_>>().join(" and "))
         } else {
             match import.kind {
-                Kind::Plain => Lacking::Link,
-                Kind::Local => Lacking::Host,
-                Kind::Bare => Lacking::Interface,
+                ImportKind::Plain => Lacking::Link,
+                ImportKind::Local => Lacking::Host,
+                ImportKind::Bare => Lacking::Interface,
             }
         };
         Some(Self { name: import.name.clone(), lacks })
     }
 
-    /// Whether a deployment answers it: by links of these imports, written with or without their
-    /// version, or because its work is exclusive and so has data.
+    /// Returns whether a deployment satisfies this import, either through one of `links` (with or without a
+    /// version) or because it is exclusive work, which has a slot store.
     pub fn is_answered<'l>(&self, links: impl IntoIterator<Item = &'l str>, exclusive: bool) -> bool {
         let unversioned = self.name.split('@').next();
         (exclusive && self.lacks == Lacking::Data)
@@ -201,9 +213,9 @@ impl UnmetImport {
     }
 }
 
-impl Series {
-    /// Whether this release is of the series. Drafts have names of their own.
-    fn has(&self, version: &str) -> bool {
+impl VersionSeries {
+    /// Returns whether `version` is a release in this series. Drafts do not match.
+    fn contains_version(&self, version: &str) -> bool {
         let patch = version.strip_prefix(self.prefix);
         patch.is_some_and(|patch| !patch.is_empty() && patch.bytes().all(|b| b.is_ascii_digit()))
     }
@@ -211,42 +223,44 @@ impl Series {
 
 impl fmt::Display for UnmetImport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} (", shortened(&self.name, NAME_BYTES_MAX))?;
+        write!(f, "{} (", truncate_text(&self.name, NAME_BYTES_MAX))?;
         match &self.lacks {
             Lacking::Link => write!(f, "nothing is linked to it: see `links` in the manifest")?,
             Lacking::Data => write!(
                 f,
-                "the manifest names no store: say `uses: {{ keyvalue: {{ default: memory }} }}` in it, or make the \
-                 work exclusive"
+                "the manifest names no store: add `uses: {{ keyvalue: {{ default: memory }} }}`, or make \
+                 the work exclusive"
             )?,
             Lacking::Containers => write!(
                 f,
-                "the manifest names no container: say `uses: {{ blobstore: {{ images: {{ folder: photos }} }} }}` in it"
+                "the manifest names no container: add `uses: {{ blobstore: {{ images: {{ folder: photos }} \
+                 }} }}`"
             )?,
             Lacking::Config => write!(
                 f,
-                "the manifest gives it no values: say `uses: {{ config: {{ region: eu-central }} }}` in it"
+                "the manifest has no configuration values: add `uses: {{ config: {{ region: eu-central }} \
+                 }}`"
             )?,
             Lacking::Topics => {
-                write!(f, "the manifest names no topic: say `messages: {{ publish: [orders.new] }}` in it")?
+                write!(f, "the manifest names no topic: add `messages: {{ publish: [orders.new] }}`")?
             }
             Lacking::Version(versions) => {
-                write!(f, "nodes have version {versions} of it: build against that")?
+                write!(f, "nodes support version {versions}: build against a supported version")?
             }
             Lacking::Host => write!(
                 f,
-                "no node has it, and no link carries its resources or streams: compose the component with one \
-                 that answers it, as `wac plug` does"
+                "nodes do not provide it, and links cannot carry its resources or streams: compose the \
+                 component with one that exports it, for example with `wac plug`"
             )?,
-            Lacking::Interface => write!(f, "it stands outside an interface: only interfaces can be linked")?,
+            Lacking::Interface => write!(f, "it is not part of an interface: only interfaces can be linked")?,
         }
         write!(f, ")")
     }
 }
 
-/// The packages that are answered, for an error message.
-pub(crate) fn answered_packages() -> String {
-    let series = ANSWERED.iter().map(|series| {
+/// Formats the packages that the host provides, for an error message.
+pub(crate) fn format_provided_packages() -> String {
+    let series = PROVIDED_SERIES.iter().map(|series| {
         let mut packages: Vec<_> = series.interfaces.iter().filter_map(|i| i.split('/').next()).collect();
         packages.dedup();
         format!("{} (version {})", packages.join(", "), series.versions)

@@ -1,8 +1,8 @@
-//! The outline of a component, read from its bytes without compiling them: what its outermost
-//! level imports, and whether any part of it runs tasks concurrently.
+//! Extracts a summary of a component without compiling it: its top-level imports, and whether any part of it
+//! runs concurrent tasks.
 //!
-//! Code is skipped, so this takes microseconds whatever the size. Nothing is validated: the
-//! compiler does that.
+//! Code sections are skipped, so this takes microseconds regardless of size. Validation is left to the
+//! compiler.
 
 use super::imports::needs_concurrency;
 use crate::limit;
@@ -14,58 +14,60 @@ use wasmparser::{
     TypeBounds,
 };
 
-/// How deep types may nest: the bound of wasmtime's own validator.
+/// Maximum nesting depth of types, the same as in wasmtime's validator.
 const TYPE_DEPTH_MAX: u32 = 100;
 
-/// What is known of a component before it is compiled.
+/// A summary of a component that is available before compilation.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Outline {
-    /// Its imports but those that hold types alone, which need nobody who answers.
+    /// The component's imports, except type-only imports, which need no implementation.
     pub imports: Vec<Import>,
-    /// Whether it has async functions, streams or futures, or imports WASI 0.3, which is made of them.
+    /// Whether the component has async functions, streams or futures, or imports WASI 0.3, which is built on
+    /// them.
     pub concurrent: bool,
-    /// The files that travel with it, if any do.
-    pub assets: Option<AssetsAt>,
+    /// Location of the embedded assets, if there are any.
+    pub assets: Option<AssetsLocation>,
 }
 
-/// Where a component has files.
+/// The location of embedded assets within a component's bytes.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct AssetsAt {
-    /// All that is before them: a component too, and the same one whatever the files are.
+pub(crate) struct AssetsLocation {
+    /// Length of the bytes before the assets section. They form a valid component that does not depend on the
+    /// assets.
     pub code_len: usize,
-    pub at: Range<usize>,
+    pub range: Range<usize>,
 }
 
-/// One import.
+/// A top-level import of a component.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Import {
     pub name: String,
-    pub kind: Kind,
+    pub kind: ImportKind,
 }
 
-/// What an import asks for.
+/// The kind of an import, which determines whether it can be linked to another workload.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Kind {
-    /// An interface whose functions pass plain values, so that another workload may answer them.
+pub(crate) enum ImportKind {
+    /// An interface whose functions pass only plain values, so that it can be linked to another workload.
     Plain,
     /// An interface with resources, streams or futures.
     Local,
-    /// Something outside an interface: a bare function, a module, a component.
+    /// An item outside any interface: a function, a module or a component.
     Bare,
 }
 
-/// Why bytes are no component that can be looked into.
+/// An error from reading the imports of a component.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ImportsError {
-    /// They are a core module.
+    /// The bytes are a core module, not a component.
     #[error(
         "it is a core module, not a component; build it for wasm32-wasip2, or use `wasm-tools component new`"
     )]
     CoreModule,
-    /// They are no WebAssembly, or broken.
-    #[error("it is no component: {0}")]
+    /// The bytes are not WebAssembly, or are corrupt.
+    #[error("it is not a valid component: {0}")]
     Malformed(String),
-    /// It has more imports than [`limit::IMPORTS_MAX`].
+    /// The component has more than [`limit::IMPORTS_MAX`] imports.
     #[error("it has more than {} imports", limit::IMPORTS_MAX)]
     TooMany,
 }
@@ -77,7 +79,7 @@ impl From<BinaryReaderError> for ImportsError {
 }
 
 impl Outline {
-    pub(crate) fn of(component: &[u8]) -> Result<Self, ImportsError> {
+    pub(crate) fn parse(component: &[u8]) -> Result<Self, ImportsError> {
         let mut outline = Self::default();
         let mut inner = Vec::new();
         outline.read(component, 0..component.len(), Some(Vec::new()), &mut inner)?;
@@ -87,8 +89,8 @@ impl Outline {
         Ok(outline)
     }
 
-    /// Reads one component, the outermost, of which the types so far are known by index, or one
-    /// within it.
+    /// Reads one component, and adds the ranges of its nested components to `inner`. For the outermost
+    /// component, `types` holds the types seen so far by index; for nested components it is `None`.
     fn read(
         &mut self,
         file: &[u8],
@@ -96,32 +98,35 @@ impl Outline {
         mut types: Option<Vec<Interface>>,
         inner: &mut Vec<Range<usize>>,
     ) -> Result<(), ImportsError> {
-        let cut_off = || ImportsError::Malformed("it is cut off".into());
+        let truncated = || ImportsError::Malformed("the file is truncated".into());
         let mut parser = Parser::new(range.start as u64);
-        let mut at = range.start;
+        let mut offset = range.start;
         loop {
-            let rest = file.get(at..range.end).ok_or_else(cut_off)?;
+            let rest = file.get(offset..range.end).ok_or_else(truncated)?;
             let Chunk::Parsed { consumed, payload } = parser.parse(rest, true)? else {
-                return Err(cut_off());
+                return Err(truncated());
             };
-            let begun = at;
-            at += consumed;
+            let section_start = offset;
+            offset += consumed;
             match payload {
                 Payload::CustomSection(section)
-                    if section.name() == SECTION && types.is_some() && at == file.len() =>
+                    if section.name() == SECTION && types.is_some() && offset == file.len() =>
                 {
                     let start = section.data_offset();
-                    self.assets = Some(AssetsAt { code_len: begun, at: start..start + section.data().len() });
+                    self.assets = Some(AssetsLocation {
+                        code_len: section_start,
+                        range: start..start + section.data().len(),
+                    });
                 }
                 Payload::End(_) => return Ok(()),
                 Payload::Version { encoding: Encoding::Module, .. } => return Err(ImportsError::CoreModule),
-                Payload::ModuleSection { unchecked_range, .. } => at = unchecked_range.end,
+                Payload::ModuleSection { unchecked_range, .. } => offset = unchecked_range.end,
                 Payload::ComponentSection { unchecked_range, .. } => {
-                    at = unchecked_range.end;
+                    offset = unchecked_range.end;
                     inner.push(unchecked_range);
                 }
                 Payload::ComponentTypeSection(section) => {
-                    let bytes = file.get(section.range()).ok_or_else(cut_off)?;
+                    let bytes = file.get(section.range()).ok_or_else(truncated)?;
                     let mut reader = BinaryReader::new(bytes, section.range().start);
                     for _ in 0..reader.read_var_u32()? {
                         let ty = self.read_type(&mut reader, 0)?;
@@ -135,27 +140,31 @@ impl Outline {
                 }
                 payload => {
                     if let Some(types) = &mut types {
-                        self.read_names(payload, types)?;
+                        self.record_imports_and_types(payload, types)?;
                     }
                 }
             }
         }
     }
 
-    /// Takes note of imports, and of what else has a type's index.
-    fn read_names(&mut self, payload: Payload<'_>, types: &mut Vec<Interface>) -> Result<(), ImportsError> {
+    /// Records imports, and all other items that occupy a type index.
+    fn record_imports_and_types(
+        &mut self,
+        payload: Payload<'_>,
+        types: &mut Vec<Interface>,
+    ) -> Result<(), ImportsError> {
         match payload {
             Payload::ComponentAliasSection(section) => {
                 for alias in section {
                     if is_type(&alias?) {
-                        types.push(UNKNOWN);
+                        types.push(UNKNOWN_TYPE);
                     }
                 }
             }
             Payload::ComponentExportSection(section) => {
                 for export in section {
                     if export?.kind == ComponentExternalKind::Type {
-                        types.push(UNKNOWN);
+                        types.push(UNKNOWN_TYPE);
                     }
                 }
             }
@@ -164,11 +173,13 @@ impl Outline {
                     let ComponentImport { name, ty } = import?;
                     let kind = match ty {
                         ComponentTypeRef::Type(bounds) => {
-                            types.push(UNKNOWN);
-                            (bounds == TypeBounds::SubResource).then_some(Kind::Bare)
+                            types.push(UNKNOWN_TYPE);
+                            (bounds == TypeBounds::SubResource).then_some(ImportKind::Bare)
                         }
-                        ComponentTypeRef::Instance(ty) => types.get(ty as usize).unwrap_or(&UNKNOWN).kind(),
-                        _ => Some(Kind::Bare),
+                        ComponentTypeRef::Instance(ty) => {
+                            types.get(ty as usize).unwrap_or(&UNKNOWN_TYPE).kind()
+                        }
+                        _ => Some(ImportKind::Bare),
                     };
                     let Some(kind) = kind else { continue };
                     if self.imports.len() == limit::IMPORTS_MAX {
@@ -183,8 +194,8 @@ impl Outline {
         Ok(())
     }
 
-    /// Reads one type. wasmparser's own reader follows nested types on the stack, however deep
-    /// they are; this one ends where the validator would.
+    /// Reads one type. wasmparser's reader recurses into nested types without a limit; this function stops at
+    /// the validator's depth limit.
     fn read_type(&mut self, reader: &mut BinaryReader<'_>, depth: u32) -> Result<Interface, ImportsError> {
         const COMPONENT: u8 = 0x41;
         const INSTANCE: u8 = 0x42;
@@ -215,12 +226,14 @@ impl Outline {
                     reader.read::<ComponentExternName<'_>>()?;
                     match reader.read::<ComponentTypeRef>()? {
                         ComponentTypeRef::Type(TypeBounds::Eq(_)) => {}
-                        ComponentTypeRef::Func(_) => interface.needs_answer = true,
-                        _ => (interface.needs_answer, interface.passes_handles) = (true, true),
+                        ComponentTypeRef::Func(_) => interface.needs_implementation = true,
+                        _ => (interface.needs_implementation, interface.passes_handles) = (true, true),
                     }
                 }
                 other => {
-                    return Err(ImportsError::Malformed(format!("a type has the declaration {other:#x}")));
+                    return Err(ImportsError::Malformed(format!(
+                        "a type contains the unknown declaration {other:#x}"
+                    )));
                 }
             }
         }
@@ -228,24 +241,24 @@ impl Outline {
     }
 }
 
-/// What the type of an interface holds. Other types hold nothing.
+/// Properties of an interface type. All are `false` for other types.
 #[derive(Clone, Copy, Default)]
 struct Interface {
-    needs_answer: bool,
+    needs_implementation: bool,
     passes_handles: bool,
 }
 
-/// A type that comes by another way than its definition.
-const UNKNOWN: Interface = Interface { needs_answer: true, passes_handles: true };
+/// Conservative properties for a type that is aliased, imported or exported instead of defined.
+const UNKNOWN_TYPE: Interface = Interface { needs_implementation: true, passes_handles: true };
 
 impl Interface {
-    fn kind(self) -> Option<Kind> {
-        let kind = if self.passes_handles { Kind::Local } else { Kind::Plain };
-        self.needs_answer.then_some(kind)
+    fn kind(self) -> Option<ImportKind> {
+        let kind = if self.passes_handles { ImportKind::Local } else { ImportKind::Plain };
+        self.needs_implementation.then_some(kind)
     }
 }
 
-/// Whether values of the type are bound to the host that made them.
+/// Returns whether values of the type are handles, which are valid only on the host that created them.
 fn passes_handles(ty: &ComponentType<'_>) -> bool {
     use ComponentDefinedType::{Borrow, Future, Own, Stream};
     matches!(ty, ComponentType::Defined(Own(_) | Borrow(_) | Future(_) | Stream(_)))
@@ -280,5 +293,5 @@ fn is_type(alias: &ComponentAlias<'_>) -> bool {
     }
 }
 
-/// The custom section that holds them: the last one of a component.
+/// Name of the custom section that holds the assets. It is the component's last section.
 pub(crate) const SECTION: &str = "orbweave:files";

@@ -1,9 +1,9 @@
-//! Types as WIT writes them, for people.
+//! Formats types in WIT syntax, for display.
 
 use wasmtime::component::Type;
 
-/// The type as text. Named types are written out, since a component carries no names for them.
-pub(crate) fn text(ty: &Type) -> String {
+/// Formats a type in WIT syntax. Named types are expanded, because a component does not carry their names.
+pub(crate) fn format_type(ty: &Type) -> String {
     match ty {
         Type::Bool => "bool".into(),
         Type::S8 => "s8".into(),
@@ -18,27 +18,29 @@ pub(crate) fn text(ty: &Type) -> String {
         Type::Float64 => "f64".into(),
         Type::Char => "char".into(),
         Type::String => "string".into(),
-        Type::List(list) => format!("list<{}>", text(&list.ty())),
-        Type::FixedLengthList(list) => format!("list<{}, {}>", text(&list.ty()), list.len()),
-        Type::Map(map) => format!("map<{}, {}>", text(&map.key()), text(&map.value())),
+        Type::List(list) => format!("list<{}>", format_type(&list.ty())),
+        Type::FixedLengthList(list) => format!("list<{}, {}>", format_type(&list.ty()), list.len()),
+        Type::Map(map) => format!("map<{}, {}>", format_type(&map.key()), format_type(&map.value())),
         Type::Record(record) => {
-            braced("record", record.fields().map(|f| format!("{}: {}", f.name, text(&f.ty))))
+            braced("record", record.fields().map(|f| format!("{}: {}", f.name, format_type(&f.ty))))
         }
-        Type::Tuple(tuple) => format!("tuple<{}>", joined(tuple.types().map(|t| text(&t)))),
+        Type::Tuple(tuple) => format!("tuple<{}>", joined(tuple.types().map(|t| format_type(&t)))),
         Type::Variant(variant) => braced(
             "variant",
             variant.cases().map(|case| match &case.ty {
-                Some(ty) => format!("{}({})", case.name, text(ty)),
+                Some(ty) => format!("{}({})", case.name, format_type(ty)),
                 None => case.name.to_owned(),
             }),
         ),
         Type::Enum(cases) => braced("enum", cases.names().map(str::to_owned)),
         Type::Flags(flags) => braced("flags", flags.names().map(str::to_owned)),
-        Type::Option(option) => format!("option<{}>", text(&option.ty())),
+        Type::Option(option) => format!("option<{}>", format_type(&option.ty())),
         Type::Result(result) => match (result.ok(), result.err()) {
             (None, None) => "result".into(),
-            (Some(ok), None) => format!("result<{}>", text(&ok)),
-            (ok, Some(err)) => format!("result<{}, {}>", ok.map_or("_".into(), |t| text(&t)), text(&err)),
+            (Some(ok), None) => format!("result<{}>", format_type(&ok)),
+            (ok, Some(err)) => {
+                format!("result<{}, {}>", ok.map_or("_".into(), |t| format_type(&t)), format_type(&err))
+            }
         },
         Type::Own(_) => "own<resource>".into(),
         Type::Borrow(_) => "borrow<resource>".into(),
@@ -48,7 +50,7 @@ pub(crate) fn text(ty: &Type) -> String {
     }
 }
 
-/// Whether values of the type can be written down, and so cross from one node to another.
+/// Returns whether values of the type can be serialized, and therefore sent between nodes.
 pub(crate) fn is_plain(ty: &Type) -> bool {
     match ty {
         Type::List(list) => is_plain(&list.ty()),

@@ -1,14 +1,12 @@
-//! Threads of low priority for guests that compute long, shared equally by services.
+//! Low-priority thread pool for long-running guests, with fair sharing among services.
 //!
-//! A guest that used up its first slice moves here, and those of its service that are
-//! called after it begin here. Of the services with a guest
-//! that can run, the one that has used least time goes next, one slice at a time:
-//! a service that loops in a hundred calls at once gets one share, not a hundred.
-//! A service that was idle starts level with the least of the others, so that it
-//! cannot save up time.
+//! A guest moves here after using up its first time slice, and subsequent calls to its service start here.
+//! Among the services with a runnable guest, the one that has used the least time runs next, one slice at a
+//! time. A service with a hundred busy calls therefore gets one share, not a hundred. A service that was idle
+//! restarts at the lowest usage among the others, so it cannot accumulate credit.
 //!
-//! Weighed: tokio's own threads with yields (a guest that loops is as urgent as a short call), and
-//! a pool for all calls (two thread switches for each).
+//! Rejected alternatives: yielding on tokio's own threads gives a looping guest the same priority as a short
+//! call, and running all calls on a pool costs two thread switches per call.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -21,18 +19,18 @@ use std::thread;
 use std::time::Instant;
 use tokio::sync::oneshot;
 
-/// How much the operating system puts these threads behind the others: about a
-/// tenth of the weight of a thread at 0.
+/// Niceness of the pool's threads. Gives them about a tenth of the scheduling weight of a thread at niceness
+/// 0.
 const NICE: i32 = 10;
 
-/// The pool. Dropping it ends its threads, and the guests on them.
+/// The fair thread pool. Dropping it stops its threads and drops their guests.
 pub(crate) struct FairPool {
     shared: Arc<Shared>,
 }
 
-/// What one service has used, in nanoseconds.
+/// The time that one service has used on the pool, in nanoseconds.
 #[derive(Default)]
-pub(crate) struct Share {
+pub(crate) struct CpuUsage {
     used_ns: AtomicU64,
 }
 
@@ -44,8 +42,8 @@ struct Shared {
 #[derive(Default)]
 struct Queue {
     ready: BTreeMap<(u64, u64), Arc<Task>>,
-    arrivals: u64,
-    least_ns: u64,
+    enqueue_count: u64,
+    min_used_ns: u64,
     stop: bool,
 }
 
@@ -60,14 +58,14 @@ struct Task {
     work: Mutex<Option<Work>>,
     state: AtomicU8,
     cancelled: AtomicBool,
-    share: Arc<Share>,
+    usage: Arc<CpuUsage>,
     tokio: tokio::runtime::Handle,
     pool: Arc<Shared>,
 }
 
-/// A guest on the pool. Dropping it ends the guest.
-pub(crate) struct Placed<T> {
-    answer: oneshot::Receiver<T>,
+/// A handle to a guest that runs on the pool. Dropping it cancels the guest.
+pub(crate) struct GuestHandle<T> {
+    result: oneshot::Receiver<T>,
     task: Arc<Task>,
 }
 
@@ -78,51 +76,52 @@ impl FairPool {
         for n in 0..threads {
             let shared = Arc::clone(&shared);
             thread::Builder::new().name(format!("orbweave-guest-{n}")).spawn(move || {
-                // On Linux this counts for the thread alone. Without the right to it we run as we are.
+                // On Linux, this affects only the calling thread. If it is not permitted, keep the current
+                // priority.
                 let _ = rustix::process::nice(NICE);
-                shared.work();
+                shared.run_worker();
             })?;
         }
         Ok(pool)
     }
 
-    /// Goes on with a guest here. Must be called within a tokio runtime: the guest's
-    /// timers and streams stay there.
-    pub(crate) fn place<T: Send + 'static>(
+    /// Continues running a guest on the pool. Must be called within a tokio runtime, which keeps driving the
+    /// guest's timers and streams.
+    pub(crate) fn spawn<T: Send + 'static>(
         &self,
-        share: &Arc<Share>,
+        usage: &Arc<CpuUsage>,
         guest: Pin<Box<dyn Future<Output = T> + Send>>,
-    ) -> Placed<T> {
-        let (sender, answer) = oneshot::channel();
+    ) -> GuestHandle<T> {
+        let (sender, result) = oneshot::channel();
         let task = Arc::new(Task {
             work: Mutex::new(Some(Box::pin(async move {
                 let _ = sender.send(guest.await);
             }))),
             state: AtomicU8::new(IDLE),
             cancelled: AtomicBool::new(false),
-            share: Arc::clone(share),
+            usage: Arc::clone(usage),
             tokio: tokio::runtime::Handle::current(),
             pool: Arc::clone(&self.shared),
         });
         Task::schedule(&task);
-        Placed { answer, task }
+        GuestHandle { result, task }
     }
 }
 
 impl Drop for FairPool {
     fn drop(&mut self) {
-        let left = {
+        let queued = {
             let mut queue = lock(&self.shared.queue);
             queue.stop = true;
             std::mem::take(&mut queue.ready)
         };
         self.shared.changed.notify_all();
-        drop(left);
+        drop(queued);
     }
 }
 
 impl Shared {
-    fn work(&self) {
+    fn run_worker(&self) {
         loop {
             let task = {
                 let mut queue = lock(&self.queue);
@@ -131,15 +130,15 @@ impl Shared {
                         return;
                     }
                     if let Some(((used, _), task)) = queue.ready.pop_first() {
-                        queue.least_ns = queue.least_ns.max(used);
+                        queue.min_used_ns = queue.min_used_ns.max(used);
                         break task;
                     }
                     queue = self.changed.wait(queue).unwrap_or_else(PoisonError::into_inner);
                 }
             };
             Task::run_slice(&task);
-            // A thread that woke meanwhile need not wait for the scheduler's next tick, which
-            // with lazy preemption is what would stop a guest in the middle of its slice.
+            // Yield so that a thread that woke up meanwhile can run. With lazy preemption it would otherwise
+            // wait for the next scheduler tick, which would interrupt a guest in the middle of its slice.
             thread::yield_now();
         }
     }
@@ -162,9 +161,9 @@ impl Task {
         if queue.stop {
             return;
         }
-        let used = task.share.used_ns.fetch_max(queue.least_ns, SeqCst).max(queue.least_ns);
-        queue.arrivals += 1;
-        let arrival = queue.arrivals;
+        let used = task.usage.used_ns.fetch_max(queue.min_used_ns, SeqCst).max(queue.min_used_ns);
+        queue.enqueue_count += 1;
+        let arrival = queue.enqueue_count;
         queue.ready.insert((used, arrival), Arc::clone(task));
         drop(queue);
         task.pool.changed.notify_one();
@@ -172,7 +171,7 @@ impl Task {
 
     fn run_slice(task: &Arc<Task>) {
         task.state.store(RUNNING, SeqCst);
-        let begun = Instant::now();
+        let started = Instant::now();
         let finished = {
             let mut work = lock(&task.work);
             let polled = work.as_mut().map(|work| {
@@ -186,8 +185,8 @@ impl Task {
             }
             finished
         };
-        let used = u64::try_from(begun.elapsed().as_nanos()).unwrap_or(u64::MAX);
-        task.share.used_ns.fetch_add(used, SeqCst);
+        let used = u64::try_from(started.elapsed().as_nanos()).unwrap_or(u64::MAX);
+        task.usage.used_ns.fetch_add(used, SeqCst);
         if finished {
             return;
         }
@@ -201,8 +200,8 @@ impl Task {
         }
     }
 
-    /// Drops the guest unless it is running right now; then `run_slice` sees
-    /// `cancelled` behind the lock that it still holds.
+    /// Drops the guest unless it is currently running. In that case `run_slice` holds the lock, and checks
+    /// `cancelled` after the slice.
     fn discard(&self) {
         if let Ok(mut work) = self.work.try_lock() {
             let _tokio = self.tokio.enter();
@@ -217,16 +216,16 @@ impl Wake for Task {
     }
 }
 
-impl<T> Future for Placed<T> {
-    /// Nothing if the pool ended first.
+impl<T> Future for GuestHandle<T> {
+    /// `None` if the pool was dropped before the guest finished.
     type Output = Option<T>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<T>> {
-        Pin::new(&mut self.answer).poll(cx).map(Result::ok)
+        Pin::new(&mut self.result).poll(cx).map(Result::ok)
     }
 }
 
-impl<T> Drop for Placed<T> {
+impl<T> Drop for GuestHandle<T> {
     fn drop(&mut self) {
         self.task.cancelled.store(true, SeqCst);
         self.task.discard();

@@ -1,36 +1,36 @@
-//! Where a service's next call begins: on the thread that was asked, or on the fair pool.
+//! Decides whether a service's next call starts inline on the caller's thread or on the fair pool.
 //!
-//! Most calls end within their first slice, and are quickest where they were asked. A
-//! call that outlasts it tells of the next ones: they begin on the pool, where their
-//! slices are of low priority, or first slices alone could keep a node's threads busy.
+//! Most calls finish within their first time slice and are fastest inline. After a call exceeds its slice,
+//! the next calls start on the pool, at low priority. Otherwise first slices alone could saturate a node's
+//! threads.
 
 use std::sync::atomic::AtomicU32;
 use std::sync::atomic::Ordering::Relaxed;
 
-/// Calls that begin on the pool after one that outlasted its slice: of calls that all
-/// compute long, one in this many takes a slice of the thread that was asked.
-const PATIENT_CALLS: u32 = 64;
+/// Number of calls that start on the pool after a call exceeds its slice. If all calls are CPU-heavy, only
+/// about one in this many takes a slice of the caller's thread.
+const POOLED_CALLS_AFTER_OVERRUN: u32 = 64;
 
-/// What one service's calls have taught.
+/// Tracks whether a service's calls start inline or on the pool, based on its recent calls.
 #[derive(Default)]
-pub(crate) struct Patience {
-    left: AtomicU32,
+pub(crate) struct DispatchPolicy {
+    pooled_calls_left: AtomicU32,
 }
 
-impl Patience {
-    /// Whether the next call begins where it was asked.
-    pub(crate) fn begins_here(&self) -> bool {
-        // Two calls that count at the same time may count once: no harm.
-        let left = self.left.load(Relaxed);
-        if left > 0 {
-            self.left.store(left - 1, Relaxed);
+impl DispatchPolicy {
+    /// Returns whether the next call starts on the caller's thread, and counts that call.
+    pub(crate) fn should_start_inline(&self) -> bool {
+        // Two concurrent calls may be counted as one, which is harmless.
+        let remaining = self.pooled_calls_left.load(Relaxed);
+        if remaining > 0 {
+            self.pooled_calls_left.store(remaining - 1, Relaxed);
         }
-        left == 0
+        remaining == 0
     }
 
-    /// A call outlasted its first slice.
-    pub(crate) fn slice_used_up(&self) {
-        self.left.store(PATIENT_CALLS, Relaxed);
+    /// Records that a call exceeded its first slice.
+    pub(crate) fn record_slice_overrun(&self) {
+        self.pooled_calls_left.store(POOLED_CALLS_AFTER_OVERRUN, Relaxed);
     }
 }
 
@@ -39,11 +39,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn calls_begin_here_until_one_outlasts_its_slice_and_one_in_many_after_that() {
-        let patience = Patience::default();
-        assert!(patience.begins_here() && patience.begins_here());
-        patience.slice_used_up();
-        assert!((0..PATIENT_CALLS).all(|_| !patience.begins_here()));
-        assert!(patience.begins_here());
+    fn calls_start_inline_except_for_a_fixed_number_after_an_overrun() {
+        let policy = DispatchPolicy::default();
+        assert!(policy.should_start_inline() && policy.should_start_inline());
+        policy.record_slice_overrun();
+        assert!((0..POOLED_CALLS_AFTER_OVERRUN).all(|_| !policy.should_start_inline()));
+        assert!(policy.should_start_inline());
     }
 }

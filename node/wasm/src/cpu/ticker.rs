@@ -1,4 +1,5 @@
-//! The epoch clock: one thread a runtime, for all its engines, asleep while no guest is alive.
+//! The epoch ticker: one thread per runtime that advances the epochs of all its engines, and sleeps while no
+//! guest is running.
 
 use crate::limit;
 use std::sync::atomic::Ordering::SeqCst;
@@ -7,11 +8,11 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::{self, JoinHandle};
 use wasmtime::{Engine, EngineWeak};
 
-/// Steps without a guest before the thread goes to sleep: waking it costs a system
-/// call, which a busy node should not pay at every request.
-const IDLE_STEPS_BEFORE_SLEEP: u32 = 200;
+/// Number of ticks without a guest before the thread parks. Waking it costs a system call, which a busy node
+/// should not pay on every request.
+const IDLE_TICKS_BEFORE_SLEEP: u32 = 200;
 
-/// Counts guests and steps the epoch while there are any.
+/// Counts running guests, and advances the epoch while there are any.
 pub(crate) struct Ticker {
     shared: Arc<Shared>,
     thread: Option<JoinHandle<()>>,
@@ -35,14 +36,14 @@ impl Ticker {
         let thread = thread::Builder::new().name("orbweave-epoch".into()).spawn({
             let shared = Arc::clone(&shared);
             move || {
-                let mut idle_steps = 0;
+                let mut idle_ticks = 0;
                 while !shared.stop.load(SeqCst) {
                     thread::sleep(limit::EPOCH_STEP);
-                    shared.step();
-                    idle_steps = if shared.guests.load(SeqCst) == 0 { idle_steps + 1 } else { 0 };
-                    if idle_steps >= IDLE_STEPS_BEFORE_SLEEP {
-                        shared.doze();
-                        idle_steps = 0;
+                    shared.tick();
+                    idle_ticks = if shared.guests.load(SeqCst) == 0 { idle_ticks + 1 } else { 0 };
+                    if idle_ticks >= IDLE_TICKS_BEFORE_SLEEP {
+                        shared.park_while_idle();
+                        idle_ticks = 0;
                     }
                 }
             }
@@ -50,21 +51,21 @@ impl Ticker {
         Ok(Self { shared, thread: Some(thread) })
     }
 
-    /// Steps the epoch of another engine too.
-    pub(crate) fn step_also(&self, engine: &Engine) {
+    /// Registers another engine whose epoch the ticker advances.
+    pub(crate) fn add_engine(&self, engine: &Engine) {
         self.shared.engines.lock().unwrap_or_else(PoisonError::into_inner).push(engine.weak());
     }
 
-    /// A guest begins: the epoch moves until it ends.
-    pub(crate) fn guest_begins(&self) {
+    /// Records that a guest started. The epoch advances until it exits.
+    pub(crate) fn guest_started(&self) {
         self.shared.guests.fetch_add(1, SeqCst);
         if self.shared.asleep.load(SeqCst) {
             self.wake();
         }
     }
 
-    /// A guest ended.
-    pub(crate) fn guest_ended(&self) {
+    /// Records that a guest exited.
+    pub(crate) fn guest_exited(&self) {
         self.shared.guests.fetch_sub(1, SeqCst);
     }
 
@@ -77,17 +78,16 @@ impl Ticker {
 }
 
 impl Shared {
-    fn step(&self) {
+    fn tick(&self) {
         let engines = self.engines.lock().unwrap_or_else(PoisonError::into_inner);
         for engine in engines.iter().filter_map(EngineWeak::upgrade) {
             engine.increment_epoch();
         }
     }
 
-    /// Sleeps until a guest begins. `asleep` is set before the guests are counted
-    /// again, and a beginning guest counts itself before it looks at `asleep`: one of
-    /// the two sees the other.
-    fn doze(&self) {
+    /// Parks the thread until a guest starts. No wake-up is lost: `asleep` is set before `guests` is read
+    /// again, and a starting guest increments `guests` before it reads `asleep`.
+    fn park_while_idle(&self) {
         self.asleep.store(true, SeqCst);
         while self.asleep.load(SeqCst) && self.guests.load(SeqCst) == 0 && !self.stop.load(SeqCst) {
             thread::park();
@@ -101,7 +101,7 @@ impl Drop for Ticker {
         self.shared.stop.store(true, SeqCst);
         self.wake();
         if let Some(thread) = self.thread.take() {
-            // It cannot be the one that drops us: it holds no runtime.
+            // This cannot be a self-join, because the ticker thread holds no reference to the runtime.
             let _ = thread.join();
         }
     }

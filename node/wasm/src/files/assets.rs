@@ -1,8 +1,8 @@
-//! Assets: files that travel with a component, in a section behind its code. So they are hashed, signed and carried as
-//! the component is, and the code compiles without them.
+//! Assets: files bundled with a component in a custom section after its code. They are hashed, signed and
+//! distributed with the component, and the code is compiled without them.
 
-use super::space::{FileSpace, Folder, copy_folder, has_room};
-use crate::component::outline::{AssetsAt, Outline, SECTION};
+use super::space::{FileSpace, ManagedDir, copy_dir, has_free_space};
+use crate::component::outline::{AssetsLocation, Outline, SECTION};
 use crate::limit;
 use minicbor::Decoder;
 use minicbor::bytes::{ByteSlice, ByteVec};
@@ -16,28 +16,30 @@ use std::{fs, io};
 use tokio::sync::OnceCell;
 
 const CUSTOM_SECTION: u8 = 0;
-/// The number of a section, and its length.
-const HEAD_BYTES_MAX: usize = 6;
+/// Maximum size of a section header: the section ID and the LEB128 length.
+const SECTION_HEADER_BYTES_MAX: usize = 6;
 
-/// Why files cannot travel with a component.
+/// An error that prevents files from being bundled with a component.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum AssetsError {
-    /// They are too many.
-    #[error("they are {files}, and {} may travel with a component", limit::ASSETS_MAX)]
+    /// There are too many files.
+    #[error("there are {files} files, but at most {} can be bundled with a component", limit::ASSETS_MAX)]
     TooMany {
-        /// How many files and empty folders there are.
+        /// Number of files and empty directories.
         files: usize,
     },
-    /// They are too large.
-    #[error("with their component they have {bytes} bytes, and {} may travel", COMPONENT_BYTES_MAX)]
+    /// The component and its files are too large.
+    #[error("the component and its files have {bytes} bytes, but the limit is {}", COMPONENT_BYTES_MAX)]
     TooLarge {
-        /// The component with them.
+        /// Total size of the component and its files.
         bytes: u64,
     },
 }
 
-/// Puts files behind a component, in the place of any that are there, by their paths without the first slash. One
-/// without bytes is an empty folder. The same files always make the same bytes.
+/// Appends `files` to a component as assets, replacing any existing assets.
+///
+/// Keys are paths without the leading slash. A `None` value is an empty directory. The output is
+/// deterministic.
 pub fn pack_files(
     component: &[u8],
     files: BTreeMap<String, Option<Vec<u8>>>,
@@ -45,8 +47,8 @@ pub fn pack_files(
     if files.len() > limit::ASSETS_MAX {
         return Err(AssetsError::TooMany { files: files.len() });
     }
-    let known = Outline::of(component).ok().and_then(|outline| outline.assets);
-    let code = known.map_or(component, |assets| &component[..assets.code_len]);
+    let existing = Outline::parse(component).ok().and_then(|outline| outline.assets);
+    let code = existing.map_or(component, |assets| &component[..assets.code_len]);
     let files: BTreeMap<_, _> =
         files.into_iter().map(|(path, bytes)| (path, bytes.map(ByteVec::from))).collect();
     let packed = wire::encode(&files);
@@ -58,61 +60,62 @@ pub fn pack_files(
     if bytes > COMPONENT_BYTES_MAX {
         return Err(AssetsError::TooLarge { bytes });
     }
-    let mut whole = Vec::with_capacity(code.len() + section_len + HEAD_BYTES_MAX);
-    whole.extend_from_slice(code);
-    whole.push(CUSTOM_SECTION);
-    // In LEB128.
-    let mut left = section_len;
-    while left >= 0x80 {
-        whole.push(left as u8 | 0x80);
-        left >>= 7;
+    let mut output = Vec::with_capacity(code.len() + section_len + SECTION_HEADER_BYTES_MAX);
+    output.extend_from_slice(code);
+    output.push(CUSTOM_SECTION);
+    // Encode the section length as LEB128.
+    let mut remaining = section_len;
+    while remaining >= 0x80 {
+        output.push(remaining as u8 | 0x80);
+        remaining >>= 7;
     }
-    whole.push(left as u8);
-    whole.extend_from_slice(&name);
-    whole.extend_from_slice(&packed);
-    Ok(whole)
+    output.push(remaining as u8);
+    output.extend_from_slice(&name);
+    output.extend_from_slice(&packed);
+    Ok(output)
 }
 
-/// Assets where they lie in a component.
+/// A component together with the location of its packed assets.
 #[derive(Clone)]
-pub(crate) struct Packed {
+pub(crate) struct PackedAssets {
     component: orbweave_trust::Component,
-    assets: AssetsAt,
+    assets: AssetsLocation,
 }
 
-impl Packed {
-    pub(crate) fn new(component: &orbweave_trust::Component, assets: AssetsAt) -> Self {
+impl PackedAssets {
+    pub(crate) fn new(component: &orbweave_trust::Component, assets: AssetsLocation) -> Self {
         Self { component: component.clone(), assets }
     }
 
-    /// The component without them.
+    /// Returns the component's bytes without the assets.
     pub(crate) fn code(&self) -> &[u8] {
         &self.component.bytes()[..self.assets.code_len]
     }
 
-    pub(super) fn component(&self) -> Hash {
+    pub(super) fn component_hash(&self) -> Hash {
         self.component.release().statement().blake3
     }
 
     fn unpack(&self, to: &Path) -> io::Result<()> {
-        let bytes = &self.component.bytes()[self.assets.at.clone()];
-        if !has_room(statvfs(to), bytes.len() as u64)? {
-            return Err(io::Error::other("the node's disk has no room for them"));
+        let bytes = &self.component.bytes()[self.assets.range.clone()];
+        if !has_free_space(statvfs(to), bytes.len() as u64)? {
+            return Err(io::Error::other("not enough free space on the node's disk"));
         }
         unpack(bytes, to)
     }
 }
 
 fn unpack(bytes: &[u8], to: &Path) -> io::Result<()> {
-    let broken = |why: minicbor::decode::Error| io::Error::other(format!("they are broken: {why}"));
-    let count = Decoder::new(bytes).map().map_err(broken)?;
+    let malformed =
+        |error: minicbor::decode::Error| io::Error::other(format!("the assets are malformed: {error}"));
+    let count = Decoder::new(bytes).map().map_err(malformed)?;
     if count.is_none_or(|count| count > limit::ASSETS_MAX as u64) {
-        return Err(io::Error::other("they are too many"));
+        return Err(io::Error::other("there are too many assets"));
     }
-    let files: BTreeMap<&str, Option<&ByteSlice>> = minicbor::decode(bytes).map_err(broken)?;
+    let files: BTreeMap<&str, Option<&ByteSlice>> = minicbor::decode(bytes).map_err(malformed)?;
     for (path, bytes) in files {
         if path.is_empty() || !is_guest_path(&format!("/{path}")) {
-            return Err(io::Error::other(format!("{path:?} is no path for a file")));
+            return Err(io::Error::other(format!("{path:?} is not a valid file path")));
         }
         let to = to.join(path);
         match bytes {
@@ -126,37 +129,40 @@ fn unpack(bytes: &[u8], to: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Assets on the disk, for as long as a replica has them.
+/// Assets unpacked on disk. They are kept as long as a replica uses them.
 #[derive(Default)]
-pub(crate) struct Assets(OnceCell<Folder>);
+pub(crate) struct Assets(OnceCell<ManagedDir>);
 
 impl Assets {
-    /// Unpacks them, unless that is done.
-    pub(super) async fn fill(&self, space: &FileSpace, packed: Packed) -> io::Result<()> {
-        let folder = async || {
-            let folder = space.folder("assets-")?;
-            tokio::task::spawn_blocking(move || packed.unpack(folder.path()).map(|()| folder)).await?
+    /// Unpacks the assets, unless they are already unpacked.
+    pub(super) async fn ensure_unpacked(&self, space: &FileSpace, packed: PackedAssets) -> io::Result<()> {
+        let dir = async || {
+            let dir = space.create_dir("assets-")?;
+            tokio::task::spawn_blocking(move || packed.unpack(dir.path()).map(|()| dir)).await?
         };
-        self.0.get_or_try_init(folder).await.map(drop)
+        self.0.get_or_try_init(dir).await.map(drop)
     }
 
-    /// The folder that a guest finds for a path, and where it is: of a file, the one that the file is in.
-    pub(super) fn find<'p>(&self, path: &'p str) -> Option<(&'p str, PathBuf)> {
-        let at = self.at(path)?;
-        if at.is_dir() {
-            return Some((path, at));
+    /// Returns the guest path and host path of the directory to mount for `path`. For a file, this is its
+    /// parent directory.
+    pub(super) fn find_mount<'p>(&self, path: &'p str) -> Option<(&'p str, PathBuf)> {
+        let host_path = self.host_path(path)?;
+        if host_path.is_dir() {
+            return Some((path, host_path));
         }
-        let folder = path.rsplit_once('/').map(|(folder, _)| folder).filter(|_| at.is_file())?;
-        Some((if folder.is_empty() { "/" } else { folder }, at.parent()?.to_owned()))
+        let dir = path.rsplit_once('/').map(|(dir, _)| dir).filter(|_| host_path.is_file())?;
+        Some((if dir.is_empty() { "/" } else { dir }, host_path.parent()?.to_owned()))
     }
 
-    /// Copies what lies in a folder, if there is any.
-    pub(super) fn copy(&self, path: &str, to: &Path) -> io::Result<()> {
-        self.at(path).filter(|at| at.is_dir()).map_or(Ok(()), |at| copy_folder(&at, to))
+    /// Copies the contents of the asset directory `path` to `to`, if that directory exists.
+    pub(super) fn copy_to(&self, path: &str, to: &Path) -> io::Result<()> {
+        self.host_path(path)
+            .filter(|host_path| host_path.is_dir())
+            .map_or(Ok(()), |host_path| copy_dir(&host_path, to))
     }
 
-    fn at(&self, path: &str) -> Option<PathBuf> {
-        // It comes from a record of the mesh.
+    fn host_path(&self, path: &str) -> Option<PathBuf> {
+        // The path comes from a replicated record, so validate it.
         let path = path.strip_prefix('/').filter(|_| is_guest_path(path))?;
         Some(self.0.get()?.path().join(path))
     }
@@ -166,7 +172,7 @@ impl Assets {
 mod tests {
     use super::*;
 
-    /// The smallest component.
+    /// The smallest valid component.
     const COMPONENT: &[u8] = b"\0asm\x0d\0\x01\0";
 
     fn files(files: &[(&str, Option<&str>)]) -> BTreeMap<String, Option<Vec<u8>>> {
@@ -174,35 +180,37 @@ mod tests {
     }
 
     #[test]
-    fn files_travel_behind_a_component_whose_code_stays_as_it_is() {
+    fn assets_are_appended_without_changing_the_code() {
         let long = "long ".repeat(100);
         let packed =
             pack_files(COMPONENT, files(&[("a/b.txt", Some(&long)), ("a/empty", None), ("c", Some(""))]))
                 .unwrap();
-        let assets = Outline::of(&packed).unwrap().assets.unwrap();
+        let assets = Outline::parse(&packed).unwrap().assets.unwrap();
         assert_eq!(&packed[..assets.code_len], COMPONENT);
-        let folder = tempfile::tempdir().unwrap();
-        unpack(&packed[assets.at], folder.path()).unwrap();
-        assert_eq!(fs::read_to_string(folder.path().join("a/b.txt")).unwrap(), long);
-        assert!(folder.path().join("a/empty").is_dir() && folder.path().join("c").is_file());
-        // Others take their place.
+        let dir = tempfile::tempdir().unwrap();
+        unpack(&packed[assets.range], dir.path()).unwrap();
+        assert_eq!(fs::read_to_string(dir.path().join("a/b.txt")).unwrap(), long);
+        assert!(dir.path().join("a/empty").is_dir() && dir.path().join("c").is_file());
+        // Packing again replaces the existing assets.
         let one = files(&[("c", Some("new"))]);
         assert_eq!(pack_files(&packed, one.clone()), pack_files(COMPONENT, one));
-        assert!(Outline::of(COMPONENT).unwrap().assets.is_none());
+        assert!(Outline::parse(COMPONENT).unwrap().assets.is_none());
     }
 
     #[test]
-    fn what_would_lie_elsewhere_or_is_broken_is_not_unpacked() {
-        let folder = tempfile::tempdir().unwrap();
-        let refused = |bytes: &[u8]| unpack(bytes, &folder.path().join("in")).unwrap_err().to_string();
+    fn escaping_paths_and_malformed_assets_are_rejected() {
+        let dir = tempfile::tempdir().unwrap();
+        let refused = |bytes: &[u8]| unpack(bytes, &dir.path().join("in")).unwrap_err().to_string();
         for path in ["../out", "/out", "a/../../out", ""] {
             let bytes = wire::encode(&BTreeMap::from([(path, Some(ByteVec::from(vec![1])))]));
-            assert!(refused(&bytes).contains("is no path"), "{path:?}");
+            assert!(refused(&bytes).contains("is not a valid file path"), "{path:?}");
         }
-        assert!(refused(b"\xa1").contains("they are broken"));
+        assert!(refused(b"\xa1").contains("the assets are malformed"));
         assert!(refused(b"\xbb\xff\xff\xff\xff\xff\xff\xff\xff").contains("too many"));
-        assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 0);
+        assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0);
         let many = (0..=limit::ASSETS_MAX).map(|n| (n.to_string(), None)).collect();
-        assert!(pack_files(COMPONENT, many).unwrap_err().to_string().contains("10000 may travel"));
+        assert!(
+            pack_files(COMPONENT, many).unwrap_err().to_string().contains("at most 10000 can be bundled")
+        );
     }
 }

@@ -1,4 +1,4 @@
-//! Files that guests have open: each takes one of the process's.
+//! Limits the number of files that guests have open. Each uses one of the process's file descriptors.
 
 use std::fs::File;
 use std::io;
@@ -7,48 +7,51 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use wasmtime_wasi::filesystem::Dir;
 use wasmtime_wasi::{FsPerms, OpenMode};
 
-/// Open files of all guests, or of some. One is gone once nobody has it.
+/// Tracks the open files of all guests, or of a subset. A file stops counting when its last reference is
+/// dropped.
 pub(crate) struct OpenFiles {
     files: Mutex<Vec<Weak<File>>>,
     max: usize,
-    /// Who counts them too.
-    all: Option<Arc<OpenFiles>>,
+    /// The parent tracker, whose limit also applies.
+    parent: Option<Arc<OpenFiles>>,
 }
 
 impl OpenFiles {
     pub(super) fn new(max: usize) -> Self {
-        Self { files: Mutex::default(), max, all: None }
+        Self { files: Mutex::default(), max, parent: None }
     }
 
-    /// Some of these: a quarter at most, so that others have their share.
-    pub(super) fn some_of(all: &Arc<Self>) -> Self {
-        Self { files: Mutex::default(), max: all.max.div_ceil(4), all: Some(Arc::clone(all)) }
+    /// Creates a child tracker that may use at most a quarter of the parent's limit, so that other guests get
+    /// their share.
+    pub(super) fn with_parent(parent: &Arc<Self>) -> Self {
+        Self { files: Mutex::default(), max: parent.max.div_ceil(4), parent: Some(Arc::clone(parent)) }
     }
 
-    /// Takes note of one more, unless there are enough.
-    pub(crate) fn admit(&self, file: &Arc<File>) -> bool {
+    /// Starts tracking `file`. Returns `false` if this tracker or its parent is at its limit.
+    pub(crate) fn try_track(&self, file: &Arc<File>) -> bool {
         let mut files = self.files.lock().unwrap_or_else(PoisonError::into_inner);
         if files.len() >= self.max {
             files.retain(|file| file.strong_count() > 0);
         }
-        let has_room = files.len() < self.max && self.all.as_ref().is_none_or(|all| all.admit(file));
-        if has_room {
+        let has_capacity =
+            files.len() < self.max && self.parent.as_ref().is_none_or(|parent| parent.try_track(file));
+        if has_capacity {
             files.push(Arc::downgrade(file));
         }
-        has_room
+        has_capacity
     }
 
-    /// Those that are still open.
-    pub(super) fn each(&self) -> Vec<Arc<File>> {
+    /// Returns the tracked files that are still open.
+    pub(super) fn live_files(&self) -> Vec<Arc<File>> {
         let files = self.files.lock().unwrap_or_else(PoisonError::into_inner);
         files.iter().filter_map(Weak::upgrade).collect()
     }
 }
 
-/// A folder of the host as a guest gets it.
-pub(super) fn opened(at: &Path, perms: FsPerms) -> io::Result<Dir> {
+/// Opens a host directory as a WASI directory with the given permissions.
+pub(super) fn open_guest_dir(at: &Path, perms: FsPerms) -> io::Result<Dir> {
     let mode = if perms == FsPerms::ReadWrite { OpenMode::READ | OpenMode::WRITE } else { OpenMode::READ };
-    // Its own threads wait for the disk.
+    // Pass `false` so that disk I/O runs on blocking threads rather than the current one.
     Ok(Dir::new(File::open(at)?, perms, mode, false))
 }
 
@@ -57,16 +60,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn files_are_counted_while_somebody_has_them_and_one_of_several_gets_a_quarter() {
+    fn files_count_while_open_and_a_child_gets_a_quarter_of_the_limit() {
         let file = || Arc::new(tempfile::tempfile().unwrap());
-        let all = Arc::new(OpenFiles::new(8));
-        let some = OpenFiles::some_of(&all);
+        let parent = Arc::new(OpenFiles::new(8));
+        let child = OpenFiles::with_parent(&parent);
         let held = [file(), file(), file()];
-        assert_eq!(held.each_ref().map(|file| some.admit(file)), [true, true, false]);
-        assert_eq!(some.each().len(), 2);
+        assert_eq!(held.each_ref().map(|file| child.try_track(file)), [true, true, false]);
+        assert_eq!(child.live_files().len(), 2);
         drop(held);
-        assert!(some.admit(&file()), "those before are closed");
+        assert!(child.try_track(&file()), "closed files must not count");
         let held: Vec<_> = (0..8).map(|_| file()).collect();
-        assert!(held.iter().all(|file| all.admit(file)) && !some.admit(&file()));
+        assert!(held.iter().all(|file| parent.try_track(file)) && !child.try_track(&file()));
     }
 }

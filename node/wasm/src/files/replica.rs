@@ -1,7 +1,7 @@
-//! What the guests of one replica find.
+//! Sets up the directories that are mounted for the guests of one replica.
 
-use super::assets::{Assets, Packed};
-use super::open::{OpenFiles, opened};
+use super::assets::{Assets, PackedAssets};
+use super::open::{OpenFiles, open_guest_dir};
 use super::scratch::Scratch;
 use super::space::FileSpace;
 use super::{Files, Mounts};
@@ -12,47 +12,53 @@ use tokio::sync::{Mutex, OnceCell};
 use wasmtime_wasi::FsPerms;
 use wasmtime_wasi::filesystem::Dir;
 
-/// The files of one replica. Nothing is on the disk before a guest asks.
+/// The files of one replica. Nothing is written to disk until it is first needed.
 #[derive(Default)]
 pub(crate) struct ReplicaFiles {
-    /// What came with the component, until it is unpacked.
-    packed: StdMutex<Option<Packed>>,
+    /// The component's packed assets, kept until they are unpacked.
+    packed: StdMutex<Option<PackedAssets>>,
     assets: OnceCell<Option<Arc<Assets>>>,
-    /// What its instances share.
-    shared: Mutex<Option<Arc<Found>>>,
+    /// The mounted directories that the replica's instances share.
+    shared: Mutex<Option<Arc<MountedDirs>>>,
 }
 
-/// What a guest finds.
-pub(crate) struct Found {
+/// The opened directories that a guest can access.
+pub(crate) struct MountedDirs {
     mounts: Arc<Mounts>,
-    pub folders: Vec<(String, Dir)>,
+    pub dirs: Vec<(String, Dir)>,
     pub scratch: Option<Arc<Scratch>>,
-    pub open: Arc<OpenFiles>,
+    pub open_files: Arc<OpenFiles>,
 }
 
 impl ReplicaFiles {
-    pub(crate) fn new(packed: Option<Packed>) -> Self {
+    pub(crate) fn new(packed: Option<PackedAssets>) -> Self {
         Self { packed: StdMutex::new(packed), ..Self::default() }
     }
 
-    /// What an instance finds, or a program, whose scratch folders are its own.
-    pub(crate) async fn found(&self, files: &dyn Files, is_program: bool) -> io::Result<Arc<Found>> {
+    /// Returns the mounted directories for an instance. Instances of a service share their scratch
+    /// directories, whereas each run of a program gets its own.
+    pub(crate) async fn mounted_dirs(
+        &self,
+        files: &dyn Files,
+        is_program: bool,
+    ) -> io::Result<Arc<MountedDirs>> {
         let (mounts, space) = (files.mounts(), files.space());
-        let assets = self.unpacked(files).await?;
+        let assets = self.unpack_assets(files).await?;
         if is_program || mounts.is_empty() {
-            return Found::open(space, mounts, assets, None).await;
+            return MountedDirs::open(space, mounts, assets, None).await;
         }
         let mut shared = self.shared.lock().await;
-        if let Some(found) = shared.as_ref().filter(|found| Arc::ptr_eq(&found.mounts, &mounts)) {
-            return Ok(Arc::clone(found));
+        if let Some(mounted) = shared.as_ref().filter(|mounted| Arc::ptr_eq(&mounted.mounts, &mounts)) {
+            return Ok(Arc::clone(mounted));
         }
-        let found = Found::open(space, mounts, assets, shared.clone()).await?;
-        *shared = Some(Arc::clone(&found));
-        Ok(found)
+        let mounted = MountedDirs::open(space, mounts, assets, shared.clone()).await?;
+        *shared = Some(Arc::clone(&mounted));
+        Ok(mounted)
     }
 
-    /// What came with the component, if its manifest names any of it.
-    pub(crate) async fn unpacked(&self, files: &dyn Files) -> io::Result<Option<Arc<Assets>>> {
+    /// Unpacks the component's assets if necessary, and returns them. Returns `None` if the manifest mounts
+    /// no assets or the component has none.
+    pub(crate) async fn unpack_assets(&self, files: &dyn Files) -> io::Result<Option<Arc<Assets>>> {
         if files.mounts().assets.is_empty() {
             return Ok(None);
         }
@@ -65,51 +71,55 @@ impl ReplicaFiles {
             }
         };
         let assets = self.assets.get_or_try_init(unpack).await?;
-        // The component's bytes are needed no more.
+        // Release the component's bytes, which are not needed once unpacked.
         *packed() = None;
         Ok(assets.clone())
     }
 }
 
-impl Found {
+impl MountedDirs {
     async fn open(
         space: Arc<FileSpace>,
         mounts: Arc<Mounts>,
         assets: Option<Arc<Assets>>,
-        before: Option<Arc<Found>>,
+        previous: Option<Arc<MountedDirs>>,
     ) -> io::Result<Arc<Self>> {
-        let open = move || Self::open_now(&space, mounts, assets.as_deref(), before.as_deref()).map(Arc::new);
+        let open =
+            move || Self::open_blocking(&space, mounts, assets.as_deref(), previous.as_deref()).map(Arc::new);
         tokio::task::spawn_blocking(open).await?
     }
 
-    fn open_now(
+    fn open_blocking(
         space: &Arc<FileSpace>,
         mounts: Arc<Mounts>,
         assets: Option<&Assets>,
-        before: Option<&Self>,
+        previous: Option<&Self>,
     ) -> io::Result<Self> {
-        let open = before.map_or_else(|| Arc::new(OpenFiles::some_of(&space.open)), |f| Arc::clone(&f.open));
-        let (mut folders, mut scratch) = (Vec::new(), None);
+        let open = previous.map_or_else(
+            || Arc::new(OpenFiles::with_parent(&space.open_files)),
+            |f| Arc::clone(&f.open_files),
+        );
+        let (mut dirs, mut scratch) = (Vec::new(), None);
         if !mounts.scratch.is_empty() {
-            let known = before.and_then(|found| found.scratch.clone());
+            let known = previous.and_then(|mounted| mounted.scratch.clone());
             let is_new = known.is_none();
             let own = known.map_or_else(|| Scratch::new(space, &open).map(Arc::new), Ok)?;
-            own.allow(mounts.scratch_bytes_max);
+            own.set_limit(mounts.scratch_bytes_max);
             for path in &mounts.scratch {
-                folders.push((path.clone(), own.folder(path, assets)?));
+                dirs.push((path.clone(), own.get_or_create_dir(path, assets)?));
             }
             if is_new && assets.is_some() {
-                own.check_copies()?;
+                own.check_assets_fit()?;
             }
             scratch = Some(own);
         }
         for path in mounts.assets.iter().filter(|path| !mounts.scratch.iter().any(|s| lies_in(path, s))) {
-            // A component from before its manifest was changed has others.
-            let Some((path, at)) = assets.and_then(|assets| assets.find(path)) else { continue };
-            if folders.iter().all(|(known, _)| known != path) {
-                folders.push((path.to_owned(), opened(&at, FsPerms::ReadOnly)?));
+            // A component built before the manifest changed may lack this asset.
+            let Some((path, host_path)) = assets.and_then(|assets| assets.find_mount(path)) else { continue };
+            if dirs.iter().all(|(known, _)| known != path) {
+                dirs.push((path.to_owned(), open_guest_dir(&host_path, FsPerms::ReadOnly)?));
             }
         }
-        Ok(Self { mounts, folders, scratch, open })
+        Ok(Self { mounts, dirs, scratch, open_files: open })
     }
 }

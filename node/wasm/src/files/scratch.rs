@@ -1,12 +1,12 @@
-//! Scratch folders: what guests write to, within a bound.
+//! Scratch directories: writable guest storage with a size limit.
 //!
-//! Each change first takes from the bound what it could add at most; nothing is given back when a file is cut or
-//! deleted. Once the bound is reached, all that is there is counted anew. So only what adds something is watched,
-//! and a mistake lasts no longer than until the next count.
+//! Each change first reserves the most space that it could add. Nothing is released when a file is truncated
+//! or deleted. Instead, actual usage is recounted when the limit is reached. Only operations that add data
+//! need to be intercepted, and any overestimate lasts only until the next recount.
 
 use super::assets::Assets;
-use super::open::{OpenFiles, opened};
-use super::space::{FileSpace, Folder, has_room};
+use super::open::{OpenFiles, open_guest_dir};
+use super::space::{FileSpace, ManagedDir, has_free_space};
 use crate::limit;
 use bytes::Bytes;
 use rustix::fs::fstatvfs;
@@ -23,191 +23,198 @@ use tokio::time::timeout;
 use wasmtime_wasi::FsPerms;
 use wasmtime_wasi::filesystem::Dir;
 
-/// What disks give out, and the least that a file with something in it takes.
+/// Allocation unit of a disk, and the minimum space that a non-empty file uses.
 const BLOCK_BYTES: u64 = 4096;
 /// The unit of `st_blocks`.
 const SECTOR_BYTES: u64 = 512;
-/// A guest that has a turn, and that nobody drives on, keeps others no longer from counting.
-const ALONE_WAIT: Duration = Duration::from_secs(1);
+/// Timeout for acquiring the exclusive lock for a recount. A guest that holds a permit but is not being
+/// polled cannot block others for longer.
+const RECOUNT_LOCK_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The scratch folders of one replica, or of one run of a program.
+/// The scratch directories of one replica, or of one run of a program.
 pub(crate) struct Scratch {
     space: Arc<FileSpace>,
-    /// Guests get folders in it, and never itself: what they do cannot lead the host elsewhere.
-    root: Folder,
-    folders: Mutex<BTreeMap<String, Dir>>,
-    used: Mutex<Used>,
-    open: Arc<OpenFiles>,
-    /// Held together by changes, and alone to count.
-    changes: Arc<RwLock<()>>,
+    /// Parent of the scratch directories. Guests get only its subdirectories, so they cannot redirect the
+    /// host's paths.
+    root: ManagedDir,
+    dirs: Mutex<BTreeMap<String, Dir>>,
+    usage: Mutex<ScratchUsage>,
+    open_files: Arc<OpenFiles>,
+    /// Held shared during changes, and exclusively during a recount.
+    recount_lock: Arc<RwLock<()>>,
 }
 
-/// No less than there is.
+/// An upper bound on the space in use, together with the size limit.
 #[derive(Debug, Clone, Copy, Default)]
-struct Used {
+struct ScratchUsage {
     bytes: u64,
-    names: u64,
+    entries: u64,
     bytes_max: u64,
 }
 
-/// Leave for a change, held until it is made.
-pub(crate) type Turn = OwnedRwLockReadGuard<()>;
+/// A permit to change a scratch directory, held until the change is complete.
+pub(crate) type ChangePermit = OwnedRwLockReadGuard<()>;
 
 impl Scratch {
-    /// An empty one. Its files are among those that are open.
+    /// Creates an empty scratch space. `open` tracks its open files.
     pub(super) fn new(space: &Arc<FileSpace>, open: &Arc<OpenFiles>) -> io::Result<Self> {
         Ok(Self {
             space: Arc::clone(space),
-            root: space.folder("scratch-")?,
-            folders: Mutex::default(),
-            used: Mutex::default(),
-            open: Arc::clone(open),
-            changes: Arc::default(),
+            root: space.create_dir("scratch-")?,
+            dirs: Mutex::default(),
+            usage: Mutex::default(),
+            open_files: Arc::clone(open),
+            recount_lock: Arc::default(),
         })
     }
 
-    /// The folder that guests find at a path. It begins with copies of the assets that lie there.
-    pub(super) fn folder(&self, path: &str, assets: Option<&Assets>) -> io::Result<Dir> {
-        let mut folders = self.folders.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(folder) = folders.get(path) {
-            return Ok(folder.clone());
+    /// Returns the scratch directory mounted at `path`. On first use, creates it with copies of the assets
+    /// under that path.
+    pub(super) fn get_or_create_dir(&self, path: &str, assets: Option<&Assets>) -> io::Result<Dir> {
+        let mut dirs = self.dirs.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(dir) = dirs.get(path) {
+            return Ok(dir.clone());
         }
-        let at = self.root.path().join(folders.len().to_string());
-        fs::create_dir(&at)?;
+        let host_path = self.root.path().join(dirs.len().to_string());
+        fs::create_dir(&host_path)?;
         if let Some(assets) = assets {
-            assets.copy(path, &at)?;
+            assets.copy_to(path, &host_path)?;
         }
-        let folder = opened(&at, FsPerms::ReadWrite)?;
-        folders.insert(path.to_owned(), folder.clone());
-        Ok(folder)
+        let dir = open_guest_dir(&host_path, FsPerms::ReadWrite)?;
+        dirs.insert(path.to_owned(), dir.clone());
+        Ok(dir)
     }
 
-    /// Sets the bound. What is there stays, also if it is more.
-    pub(super) fn allow(&self, bytes_max: u64) {
-        self.used().bytes_max = bytes_max;
+    /// Sets the size limit. Existing data is kept even if it exceeds the limit.
+    pub(super) fn set_limit(&self, bytes_max: u64) {
+        self.usage().bytes_max = bytes_max;
     }
 
-    /// Whether the copies that it begins with keep the bound.
-    pub(super) fn check_copies(&self) -> io::Result<()> {
-        self.count();
-        let Used { bytes, bytes_max, .. } = *self.used();
+    /// Checks that the copied assets fit within the size limit.
+    pub(super) fn check_assets_fit(&self) -> io::Result<()> {
+        self.recount();
+        let ScratchUsage { bytes, bytes_max, .. } = *self.usage();
         if bytes <= bytes_max {
             return Ok(());
         }
         Err(io::Error::other(format!(
-            "{bytes} bytes of assets lie in scratch folders, which hold {bytes_max}: raise their size in `uses.files`"
+            "the assets in scratch directories need {bytes} bytes, but the limit is {bytes_max}: raise \
+             their size in `uses.files`"
         )))
     }
 
-    /// Leave to add so much; an error of the system's (`ENOSPC`) where there is no room for it.
-    pub(crate) async fn room(self: &Arc<Self>, bytes: u64, names: u64) -> io::Result<Turn> {
-        let turn = Arc::clone(&self.changes).read_owned().await;
-        if self.take(bytes, names) {
-            return Ok(turn);
+    /// Reserves space for `bytes` more bytes and `entries` more directory entries. Fails with `ENOSPC` if
+    /// they do not fit.
+    pub(crate) async fn reserve(self: &Arc<Self>, bytes: u64, entries: u64) -> io::Result<ChangePermit> {
+        let permit = Arc::clone(&self.recount_lock).read_owned().await;
+        if self.try_reserve(bytes, entries) {
+            return Ok(permit);
         }
-        drop(turn);
-        let alone = timeout(ALONE_WAIT, Arc::clone(&self.changes).write_owned()).await;
-        let alone = alone.map_err(|_| Errno::NOSPC)?;
-        // Somebody else may have counted meanwhile.
-        if self.take(bytes, names) {
-            return Ok(alone.downgrade());
+        drop(permit);
+        let exclusive = timeout(RECOUNT_LOCK_TIMEOUT, Arc::clone(&self.recount_lock).write_owned()).await;
+        let exclusive = exclusive.map_err(|_| Errno::NOSPC)?;
+        // Another task may have recounted in the meantime.
+        if self.try_reserve(bytes, entries) {
+            return Ok(exclusive.downgrade());
         }
         let this = Arc::clone(self);
         let counted = spawn_blocking(move || {
-            this.count();
-            this.take(bytes, names).then_some(alone)
+            this.recount();
+            this.try_reserve(bytes, entries).then_some(exclusive)
         });
-        counted.await?.map(|alone| alone.downgrade()).ok_or_else(|| Errno::NOSPC.into())
+        counted.await?.map(|exclusive| exclusive.downgrade()).ok_or_else(|| Errno::NOSPC.into())
     }
 
-    /// Writes all of it at a place in a file, or at its end. What was begun is finished, also if nobody waits.
+    /// Writes all of `bytes` at `offset`, or appends them if `offset` is `None`. Once started, the write
+    /// completes even if the future is dropped.
     pub(crate) async fn write(
         self: Arc<Self>,
         file: Arc<File>,
-        at: Option<u64>,
+        offset: Option<u64>,
         bytes: Bytes,
     ) -> io::Result<()> {
-        let turn = self.room(blocks_of(at, bytes.len()), 0).await?;
+        let permit = self.reserve(worst_case_disk_bytes(offset, bytes.len()), 0).await?;
         let write = move || {
-            let _turn = turn;
-            if !has_room(fstatvfs(&file), bytes.len() as u64)? {
+            let _permit = permit;
+            if !has_free_space(fstatvfs(&file), bytes.len() as u64)? {
                 return Err(Errno::NOSPC.into());
             }
-            at.map_or_else(|| append(&file, &bytes), |at| file.write_all_at(&bytes, at))
+            offset.map_or_else(|| append(&file, &bytes), |offset| file.write_all_at(&bytes, offset))
         };
         spawn_blocking(write).await?
     }
 
-    fn take(&self, bytes: u64, names: u64) -> bool {
-        let mut used = self.used();
-        let then = Used {
+    fn try_reserve(&self, bytes: u64, entries: u64) -> bool {
+        let mut used = self.usage();
+        let updated = ScratchUsage {
             bytes: used.bytes.saturating_add(bytes),
-            names: used.names.saturating_add(names),
+            entries: used.entries.saturating_add(entries),
             ..*used
         };
-        let adds = bytes > 0 || names > 0;
-        let fits = then.bytes <= then.bytes_max && then.names <= limit::SCRATCH_FILES_MAX;
-        if adds && !(fits && self.space.take(bytes)) {
+        let adds = bytes > 0 || entries > 0;
+        let fits = updated.bytes <= updated.bytes_max && updated.entries <= limit::SCRATCH_FILES_MAX;
+        if adds && !(fits && self.space.try_reserve(bytes)) {
             return false;
         }
-        *used = then;
+        *used = updated;
         true
     }
 
-    /// Counts what is there: files, folders and links, and files that were deleted while somebody has them open.
-    /// Meanwhile nothing is added.
-    fn count(&self) {
-        let (mut bytes, mut names, mut known) = (0_u64, 0, BTreeSet::new());
-        let mut add = |about: &fs::Metadata| {
-            if about.is_dir() || known.insert(about.ino()) {
-                // Files have holes, and some file systems reserve room behind their ends.
-                let written = about.len().next_multiple_of(BLOCK_BYTES);
-                bytes += written.min(about.blocks().saturating_mul(SECTOR_BYTES));
+    /// Recounts actual usage: files, directories, links, and deleted files that are still open. Nothing may
+    /// be added concurrently.
+    fn recount(&self) {
+        let (mut bytes, mut entries, mut seen_inodes) = (0_u64, 0, BTreeSet::new());
+        let mut add = |metadata: &fs::Metadata| {
+            if metadata.is_dir() || seen_inodes.insert(metadata.ino()) {
+                // Use the smaller of length and allocated size: files may be sparse, and some file systems
+                // preallocate past the end.
+                let written = metadata.len().next_multiple_of(BLOCK_BYTES);
+                bytes += written.min(metadata.blocks().saturating_mul(SECTOR_BYTES));
             }
         };
-        let mut left = vec![self.root.path().to_owned()];
-        while let Some(folder) = left.pop().filter(|_| names <= limit::SCRATCH_FILES_MAX) {
-            for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
-                let Ok(about) = entry.metadata() else { continue };
-                names += 1;
-                add(&about);
-                if about.is_dir() {
-                    left.push(entry.path());
+        let mut pending_dirs = vec![self.root.path().to_owned()];
+        while let Some(dir) = pending_dirs.pop().filter(|_| entries <= limit::SCRATCH_FILES_MAX) {
+            for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
+                let Ok(metadata) = entry.metadata() else { continue };
+                entries += 1;
+                add(&metadata);
+                if metadata.is_dir() {
+                    pending_dirs.push(entry.path());
                 }
             }
         }
-        for about in self.open.each().iter().filter_map(|file| file.metadata().ok()) {
-            if about.nlink() == 0 {
-                add(&about);
+        for metadata in self.open_files.live_files().iter().filter_map(|file| file.metadata().ok()) {
+            if metadata.nlink() == 0 {
+                add(&metadata);
             }
         }
-        let mut used = self.used();
-        self.space.correct(used.bytes, bytes);
-        (used.bytes, used.names) = (bytes, names);
+        let mut used = self.usage();
+        self.space.adjust_usage(used.bytes, bytes);
+        (used.bytes, used.entries) = (bytes, entries);
     }
 
-    fn used(&self) -> MutexGuard<'_, Used> {
-        self.used.lock().unwrap_or_else(PoisonError::into_inner)
+    fn usage(&self) -> MutexGuard<'_, ScratchUsage> {
+        self.usage.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Drop for Scratch {
     fn drop(&mut self) {
-        self.space.correct(self.used().bytes, 0);
+        self.space.adjust_usage(self.usage().bytes, 0);
     }
 }
 
-/// What so many bytes take at most that are written at a place, or at an end that is not known.
-fn blocks_of(at: Option<u64>, len: usize) -> u64 {
-    let before = at.map_or(BLOCK_BYTES - 1, |at| at % BLOCK_BYTES);
+/// Returns the most disk space that writing `len` bytes can use, at `offset` or at an unknown end of file.
+fn worst_case_disk_bytes(offset: Option<u64>, len: usize) -> u64 {
+    let before = offset.map_or(BLOCK_BYTES - 1, |offset| offset % BLOCK_BYTES);
     (before + len as u64).div_ceil(BLOCK_BYTES) * BLOCK_BYTES
 }
 
-/// Writes behind what is there, whoever else does so at the same time.
+/// Appends `bytes` to a file, even if other writers append concurrently.
 fn append(file: &File, mut bytes: &[u8]) -> io::Result<()> {
     while !bytes.is_empty() {
         let written = match pwritev2(file, &[IoSlice::new(bytes)], 0, ReadWriteFlags::APPEND) {
-            // Some file systems cannot.
+            // Some file systems do not support `RWF_APPEND`.
             Err(Errno::NOSYS | Errno::OPNOTSUPP) => file.write_at(bytes, file.metadata()?.len())?,
             written => written?,
         };
@@ -220,20 +227,26 @@ fn append(file: &File, mut bytes: &[u8]) -> io::Result<()> {
 mod tests {
     use super::*;
 
-    const BOUND: u64 = 1 << 20;
+    const SIZE_LIMIT: u64 = 1 << 20;
 
-    fn scratch(all: u64) -> (tempfile::TempDir, Arc<Scratch>, std::path::PathBuf) {
+    fn scratch(node_bytes_max: u64) -> (tempfile::TempDir, Arc<Scratch>, std::path::PathBuf) {
         let temp = tempfile::tempdir().unwrap();
-        let space = Arc::new(FileSpace::new(temp.path().join("files"), all));
-        let scratch = Arc::new(Scratch::new(&space, &Arc::new(OpenFiles::some_of(&space.open))).unwrap());
-        scratch.folder("/tmp", None).unwrap();
-        scratch.allow(BOUND);
-        let folder = scratch.root.path().join("0");
-        (temp, scratch, folder)
+        let space = Arc::new(FileSpace::new(temp.path().join("files"), node_bytes_max));
+        let scratch =
+            Arc::new(Scratch::new(&space, &Arc::new(OpenFiles::with_parent(&space.open_files))).unwrap());
+        scratch.get_or_create_dir("/tmp", None).unwrap();
+        scratch.set_limit(SIZE_LIMIT);
+        let dir = scratch.root.path().join("0");
+        (temp, scratch, dir)
     }
 
-    async fn write(scratch: &Arc<Scratch>, file: &Arc<File>, at: Option<u64>, len: usize) -> io::Result<()> {
-        Arc::clone(scratch).write(Arc::clone(file), at, vec![7; len].into()).await
+    async fn write(
+        scratch: &Arc<Scratch>,
+        file: &Arc<File>,
+        offset: Option<u64>,
+        len: usize,
+    ) -> io::Result<()> {
+        Arc::clone(scratch).write(Arc::clone(file), offset, vec![7; len].into()).await
     }
 
     fn is_full(written: io::Result<()>) -> bool {
@@ -241,52 +254,52 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_folder_takes_as_much_as_it_may_and_again_once_there_is_room() {
-        let (_temp, scratch, folder) = scratch(u64::MAX);
-        let file = Arc::new(File::create_new(folder.join("a")).unwrap());
-        for at in (0..BOUND - 65_536).step_by(65_536) {
-            write(&scratch, &file, Some(at), 65_536).await.unwrap();
+    async fn writes_fail_at_the_limit_and_succeed_after_space_is_freed() {
+        let (_temp, scratch, dir) = scratch(u64::MAX);
+        let file = Arc::new(File::create_new(dir.join("a")).unwrap());
+        for offset in (0..SIZE_LIMIT - 65_536).step_by(65_536) {
+            write(&scratch, &file, Some(offset), 65_536).await.unwrap();
         }
-        // What is written twice takes no more.
+        // Overwriting uses no additional space.
         for _ in 0..40 {
             write(&scratch, &file, Some(0), 32_768).await.unwrap();
         }
-        assert!(is_full(write(&scratch, &file, Some(BOUND), 131_072).await));
+        assert!(is_full(write(&scratch, &file, Some(SIZE_LIMIT), 131_072).await));
         assert!(is_full(write(&scratch, &file, None, 131_072).await));
-        // Deleted, it is there as long as it is open.
-        fs::remove_file(folder.join("a")).unwrap();
-        scratch.open.admit(&file);
-        assert!(is_full(write(&scratch, &file, Some(BOUND), 131_072).await));
+        // A deleted file counts as long as it is open.
+        fs::remove_file(dir.join("a")).unwrap();
+        scratch.open_files.try_track(&file);
+        assert!(is_full(write(&scratch, &file, Some(SIZE_LIMIT), 131_072).await));
         drop(file);
-        let file = Arc::new(File::create_new(folder.join("b")).unwrap());
+        let file = Arc::new(File::create_new(dir.join("b")).unwrap());
         write(&scratch, &file, None, 900_000).await.unwrap();
         write(&scratch, &file, None, 10).await.unwrap();
         assert_eq!(file.metadata().unwrap().len(), 900_010);
     }
 
     #[tokio::test]
-    async fn a_guest_that_keeps_its_turn_costs_others_an_error_and_not_their_time() {
+    async fn held_permit_makes_a_recount_fail_instead_of_blocking() {
         let (_temp, scratch, _) = scratch(u64::MAX);
-        let kept = scratch.room(0, 0).await.unwrap();
-        assert!(is_full(scratch.room(2 * BOUND, 0).await.map(drop)));
-        drop(scratch.room(BOUND / 2, 0).await.unwrap());
-        drop(kept);
+        let held_permit = scratch.reserve(0, 0).await.unwrap();
+        assert!(is_full(scratch.reserve(2 * SIZE_LIMIT, 0).await.map(drop)));
+        drop(scratch.reserve(SIZE_LIMIT / 2, 0).await.unwrap());
+        drop(held_permit);
     }
 
     #[tokio::test]
-    async fn names_are_bounded_and_so_are_all_folders_of_a_node_together() {
-        let (_temp, scratch, folder) = scratch(BOUND / 2);
+    async fn entry_count_and_node_wide_size_are_limited() {
+        let (_temp, scratch, dir) = scratch(SIZE_LIMIT / 2);
         for _ in 0..limit::SCRATCH_FILES_MAX - 1 {
-            drop(scratch.room(0, 1).await.unwrap());
+            drop(scratch.reserve(0, 1).await.unwrap());
         }
-        // They were asked for, and not made.
-        drop(scratch.room(0, 2).await.unwrap());
-        assert!(scratch.used().names < 10, "{:?}", scratch.used());
-        let file = Arc::new(File::create_new(folder.join("a")).unwrap());
+        // The entries were reserved but never created, so a recount releases them.
+        drop(scratch.reserve(0, 2).await.unwrap());
+        assert!(scratch.usage().entries < 10, "{:?}", scratch.usage());
+        let file = Arc::new(File::create_new(dir.join("a")).unwrap());
         assert!(is_full(write(&scratch, &file, None, 600_000).await));
         write(&scratch, &file, None, 400_000).await.unwrap();
         let space = Arc::clone(&scratch.space);
         drop(scratch);
-        assert!(space.take(BOUND / 2), "what is gone takes no room");
+        assert!(space.try_reserve(SIZE_LIMIT / 2), "a dropped scratch space must release its reservation");
     }
 }

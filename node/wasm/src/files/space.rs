@@ -1,6 +1,6 @@
-//! Where a node keeps the files of its guests.
+//! The directory in which a node stores the files of its guests.
 
-use super::assets::{Assets, Packed};
+use super::assets::{Assets, PackedAssets};
 use super::open::OpenFiles;
 use crate::limit;
 use orbweave_model::Hash;
@@ -14,113 +14,116 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use tempfile::TempDir;
 
-/// A folder of the node for the files of its guests. What is in it lasts as long as who uses it, and no longer than
-/// the process.
+/// A directory on the node that holds the files of guests. Each subdirectory exists only while it is in use,
+/// and never outlives the process.
 pub struct FileSpace {
     root: PathBuf,
-    scratch: Mutex<Taken>,
+    scratch_usage: Mutex<ScratchUsage>,
     assets: Mutex<BTreeMap<Hash, Weak<Assets>>>,
-    pub(super) open: Arc<OpenFiles>,
+    pub(super) open_files: Arc<OpenFiles>,
 }
 
-/// What all scratch folders hold, and may hold.
-struct Taken {
+/// Current and maximum total size of all scratch directories.
+struct ScratchUsage {
     bytes: u64,
     bytes_max: u64,
 }
 
-/// A folder that is removed with its last holder, and not by a thread that others wait for.
-pub(super) struct Folder(Option<TempDir>);
+/// A temporary directory that is removed on drop, on a blocking thread so that async tasks are not delayed.
+pub(super) struct ManagedDir(Option<TempDir>);
 
 impl FileSpace {
-    /// One in this folder, which no other process uses at the same time: what one left there that crashed is
-    /// removed. All scratch folders together hold no more than this.
+    /// Creates a file space in `root`, which no other process may use at the same time. Files left there by a
+    /// crashed process are removed. `scratch_bytes_max` limits the total size of all scratch directories.
     pub fn new(root: impl Into<PathBuf>, scratch_bytes_max: u64) -> Self {
         let root = root.into();
-        let left: Vec<_> = fs::read_dir(&root).into_iter().flatten().flatten().map(|e| e.path()).collect();
-        if !left.is_empty() {
-            // New ones have other names. Without a thread they are removed at the next start.
-            let remove = move || left.iter().for_each(|path| drop(fs::remove_dir_all(path)));
+        let leftovers: Vec<_> =
+            fs::read_dir(&root).into_iter().flatten().flatten().map(|e| e.path()).collect();
+        if !leftovers.is_empty() {
+            // New directories get different names. If the thread cannot be spawned, the leftovers are removed
+            // at the next start.
+            let remove = move || leftovers.iter().for_each(|path| drop(fs::remove_dir_all(path)));
             let _ = std::thread::Builder::new().name("orbweave-files".into()).spawn(remove);
         }
-        let process = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
-        let open = usize::try_from(process / 4).unwrap_or(usize::MAX).min(limit::FILES_OPEN_MAX);
+        let process_limit = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
+        let open_files_max =
+            usize::try_from(process_limit / 4).unwrap_or(usize::MAX).min(limit::FILES_OPEN_MAX);
         Self {
             root,
-            scratch: Mutex::new(Taken { bytes: 0, bytes_max: scratch_bytes_max }),
+            scratch_usage: Mutex::new(ScratchUsage { bytes: 0, bytes_max: scratch_bytes_max }),
             assets: Mutex::default(),
-            open: Arc::new(OpenFiles::new(open)),
+            open_files: Arc::new(OpenFiles::new(open_files_max)),
         }
     }
 
-    pub(super) fn folder(&self, prefix: &str) -> io::Result<Folder> {
+    pub(super) fn create_dir(&self, prefix: &str) -> io::Result<ManagedDir> {
         DirBuilder::new().recursive(true).mode(0o700).create(&self.root)?;
-        tempfile::Builder::new().prefix(prefix).tempdir_in(&self.root).map(|dir| Folder(Some(dir)))
+        tempfile::Builder::new().prefix(prefix).tempdir_in(&self.root).map(|dir| ManagedDir(Some(dir)))
     }
 
-    /// What came with a component, unpacked once for all of its replicas here.
-    pub(super) async fn unpack(self: &Arc<Self>, packed: Packed) -> io::Result<Arc<Assets>> {
+    /// Unpacks a component's assets once for all of its replicas on this node.
+    pub(super) async fn unpack(self: &Arc<Self>, packed: PackedAssets) -> io::Result<Arc<Assets>> {
         let assets = {
             let mut all = self.assets.lock().unwrap_or_else(PoisonError::into_inner);
             all.retain(|_, assets| assets.strong_count() > 0);
-            let known = all.get(&packed.component()).and_then(Weak::upgrade);
-            let assets = known.unwrap_or_default();
-            all.insert(packed.component(), Arc::downgrade(&assets));
+            let existing = all.get(&packed.component_hash()).and_then(Weak::upgrade);
+            let assets = existing.unwrap_or_default();
+            all.insert(packed.component_hash(), Arc::downgrade(&assets));
             assets
         };
-        assets.fill(self, packed).await?;
+        assets.ensure_unpacked(self, packed).await?;
         Ok(assets)
     }
 
-    /// Whether scratch folders may hold so much more; then they do.
-    pub(super) fn take(&self, bytes: u64) -> bool {
-        let mut taken = self.scratch.lock().unwrap_or_else(PoisonError::into_inner);
-        let then = taken.bytes.saturating_add(bytes);
-        let fits = then <= taken.bytes_max;
+    /// Reserves `bytes` of scratch space. Returns `false` if that would exceed the limit.
+    pub(super) fn try_reserve(&self, bytes: u64) -> bool {
+        let mut usage = self.scratch_usage.lock().unwrap_or_else(PoisonError::into_inner);
+        let new_total = usage.bytes.saturating_add(bytes);
+        let fits = new_total <= usage.bytes_max;
         if fits {
-            taken.bytes = then;
+            usage.bytes = new_total;
         }
         fits
     }
 
-    /// One of them holds this, and not what was thought.
-    pub(super) fn correct(&self, thought: u64, bytes: u64) {
-        let mut taken = self.scratch.lock().unwrap_or_else(PoisonError::into_inner);
-        taken.bytes = taken.bytes.saturating_sub(thought).saturating_add(bytes);
+    /// Replaces a scratch directory's estimated size with its actual size in the total.
+    pub(super) fn adjust_usage(&self, estimated_bytes: u64, bytes: u64) {
+        let mut usage = self.scratch_usage.lock().unwrap_or_else(PoisonError::into_inner);
+        usage.bytes = usage.bytes.saturating_sub(estimated_bytes).saturating_add(bytes);
     }
 }
 
-impl Folder {
+impl ManagedDir {
     pub(super) fn path(&self) -> &Path {
         self.0.as_ref().map_or(Path::new(""), TempDir::path)
     }
 }
 
-impl Drop for Folder {
+impl Drop for ManagedDir {
     fn drop(&mut self) {
-        let folder = self.0.take();
+        let dir = self.0.take();
         match tokio::runtime::Handle::try_current() {
-            Ok(runtime) => drop(runtime.spawn_blocking(move || drop(folder))),
-            Err(_) => drop(folder),
+            Ok(runtime) => drop(runtime.spawn_blocking(move || drop(dir))),
+            Err(_) => drop(dir),
         }
     }
 }
 
-/// Whether a disk has room for so much, and for what the node itself writes.
-pub(super) fn has_room(disk: rustix::io::Result<StatVfs>, bytes: u64) -> io::Result<bool> {
+/// Returns whether the disk has space for `bytes` in addition to the reserve for the node's own writes.
+pub(super) fn has_free_space(disk: rustix::io::Result<StatVfs>, bytes: u64) -> io::Result<bool> {
     let disk = disk?;
-    let left = disk.f_bavail.saturating_mul(disk.f_frsize);
-    Ok(left >= bytes.saturating_add(limit::DISK_LEFT_BYTES_MIN))
+    let free_bytes = disk.f_bavail.saturating_mul(disk.f_frsize);
+    Ok(free_bytes >= bytes.saturating_add(limit::DISK_LEFT_BYTES_MIN))
 }
 
-/// Copies a folder with all that is in it, which are files and folders alone.
-pub(super) fn copy_folder(from: &Path, to: &Path) -> io::Result<()> {
+/// Copies a directory recursively. It must contain only regular files and directories.
+pub(super) fn copy_dir(from: &Path, to: &Path) -> io::Result<()> {
     for entry in fs::read_dir(from)? {
         let entry = entry?;
         let to = to.join(entry.file_name());
         if entry.file_type()?.is_dir() {
             fs::create_dir(&to)?;
-            copy_folder(&entry.path(), &to)?;
+            copy_dir(&entry.path(), &to)?;
         } else {
             fs::copy(entry.path(), &to)?;
         }

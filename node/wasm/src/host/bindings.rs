@@ -6,27 +6,27 @@ use crate::providers::data::Data;
 use crate::providers::messaging::Messaging;
 use std::sync::Arc;
 
-/// What answers imports of a component that the host does not answer itself.
+/// Implementations of a component's imports that the host does not provide itself.
 #[derive(Clone, Default)]
 pub struct Surroundings<'a> {
-    /// Others, by import.
+    /// Links to other workloads, by import.
     pub links: &'a [Link],
-    /// Who keeps its data, where it has any.
+    /// The component's slot store, if it has one.
     pub data: Option<Arc<dyn Data>>,
 }
 
-/// All that a host may answer for a component beyond what every one may import. Begin with the
-/// default, which is nothing.
+/// Everything that a host may provide to a component beyond the default imports. Start from the default
+/// value, which is empty.
 #[derive(Clone, Default)]
 #[non_exhaustive]
 pub struct HostBindings<'a> {
-    /// Others, by import.
+    /// Links to other workloads, by import.
     pub links: &'a [Link],
-    /// Who keeps its data, where it has any.
+    /// The component's slot store, if it has one.
     pub data: Option<Arc<dyn Data>>,
-    /// Who carries its messages, where it has topics.
+    /// The message transport, if the component has topics.
     pub messaging: Option<Arc<dyn Messaging>>,
-    /// What it may use of the world outside the mesh.
+    /// The resources outside the mesh that the component may use.
     pub providers: Providers,
 }
 

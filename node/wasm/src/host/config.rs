@@ -1,11 +1,11 @@
-//! `wasi:config/store` in each version in use. They differ in their names alone.
+//! Implements all supported versions of `wasi:config/store`, which differ only in name.
 
 use crate::component::interfaces::config::{INTERFACE, VERSIONS};
 use crate::instance::state::State;
 use wasmtime::Result;
 use wasmtime::component::{ComponentType, Linker, Lower};
 
-/// Why there is no answer: of ours there always is one.
+/// The interface's error type. This implementation never returns an error.
 #[derive(ComponentType, Lower)]
 #[component(variant)]
 enum Error {
@@ -17,7 +17,7 @@ enum Error {
     Io(String),
 }
 
-/// Links the interface. Whether a component may import it is judged before.
+/// Adds `wasi:config/store` to `linker`. Whether a component may import it is checked beforehand.
 pub(crate) fn add_to_linker(linker: &mut Linker<State>) -> Result<()> {
     for version in VERSIONS {
         let mut store = linker.instance(&format!("{INTERFACE}@{version}"))?;

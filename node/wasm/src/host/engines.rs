@@ -1,8 +1,9 @@
-//! The two engines of a node, each with what components find on it.
+//! A node's two wasmtime engines, each with its linker.
 //!
-//! Concurrent tasks cost a fresh call a third more, whether it uses them or not. So components
-//! without async functions, streams and futures, which are all of WASI 0.2, run on an engine that
-//! cannot have them. The other is made when the first component comes that needs it.
+//! Support for concurrent tasks makes a call on a fresh instance one third more expensive, even if it is
+//! unused. Components without async functions, streams or futures, which includes all WASI 0.2 components,
+//! therefore run on an engine without that support. The concurrent engine is created when the first component
+//! needs it.
 
 use super::linker;
 use crate::compile::engine;
@@ -12,18 +13,18 @@ use std::sync::OnceLock;
 use wasmtime::Engine;
 use wasmtime::component::Linker;
 
-/// Both engines of a node.
+/// A node's two engines: one with and one without support for concurrent tasks.
 pub(crate) struct Hosts {
     plain: Host,
     concurrent: OnceLock<Result<Host, String>>,
     instances_max: u32,
 }
 
-/// An engine, and what belongs to it alone.
+/// An engine with its linker and compatibility hash.
 pub(crate) struct Host {
     pub(crate) engine: Engine,
     pub(crate) linker: Linker<State>,
-    /// What code must agree on to be loaded here.
+    /// Hash of the engine settings that compiled code must match to be loaded.
     pub(crate) compatibility: [u8; 32],
 }
 
@@ -32,18 +33,18 @@ impl Hosts {
         Ok(Self { plain: Host::new(instances_max, false)?, concurrent: OnceLock::new(), instances_max })
     }
 
-    /// The host for components that need concurrent tasks, or that do not.
-    pub(crate) fn of(&self, concurrent: bool, ticker: &Ticker) -> Result<&Host, String> {
+    /// Returns the host with or without support for concurrent tasks, creating it on first use.
+    pub(crate) fn get_or_create(&self, concurrent: bool, ticker: &Ticker) -> Result<&Host, String> {
         if !concurrent {
             return Ok(&self.plain);
         }
-        let made = self.concurrent.get_or_init(|| {
+        let result = self.concurrent.get_or_init(|| {
             let host = Host::new(self.instances_max, true)
-                .map_err(|e| format!("the engine for concurrent components cannot start: {e:#}"))?;
-            ticker.step_also(&host.engine);
+                .map_err(|e| format!("cannot start the engine for concurrent components: {e:#}"))?;
+            ticker.add_engine(&host.engine);
             Ok(host)
         });
-        made.as_ref().map_err(Clone::clone)
+        result.as_ref().map_err(Clone::clone)
     }
 
     pub(crate) fn plain(&self) -> &Host {
@@ -53,10 +54,10 @@ impl Hosts {
 
 impl Host {
     fn new(instances_max: u32, concurrent: bool) -> wasmtime::Result<Self> {
-        let engine = engine::running(instances_max, concurrent)?;
+        let engine = engine::for_execution(instances_max, concurrent)?;
         Ok(Self {
-            linker: linker::linker(&engine, concurrent)?,
-            compatibility: engine::compatibility(&engine),
+            linker: linker::build_linker(&engine, concurrent)?,
+            compatibility: engine::compatibility_hash(&engine),
             engine,
         })
     }

@@ -8,105 +8,110 @@ mod draft2;
 
 pub(crate) use draft2::{imports_spin_get_many, link_spin_get_many};
 
-use crate::instance::state::{State, patience};
-use crate::providers::data::Exclusive;
+use crate::instance::state::{State, outbound_timeout};
+use crate::providers::data::ExclusiveStore;
 use crate::providers::keyvalue::{KeyPage, Store};
 use std::sync::Arc;
 use std::time::Duration;
 use wasmtime::Result;
 use wasmtime::component::{Linker, Resource};
 
-/// The store that a component opens without a name.
-const DEFAULT: &str = "default";
+/// Name of the store that is opened when a component passes an empty name.
+const DEFAULT_STORE: &str = "default";
 
-/// A store that a guest has open.
+/// A guest's handle to an open store.
 pub struct Bucket(Arc<dyn Store>);
 
-/// What a guest is told.
+/// A store error that is returned to the guest.
 pub enum Error {
-    /// There is no store of this name.
+    /// No store has this name.
     NoSuchStore,
-    /// In words.
+    /// Any other error, with its message.
     Other(String),
 }
 
 impl From<String> for Error {
-    fn from(why: String) -> Self {
-        Self::Other(why)
+    fn from(message: String) -> Self {
+        Self::Other(message)
     }
 }
 
-type Answer<T> = std::result::Result<T, Error>;
+type StoreResult<T> = std::result::Result<T, Error>;
 
-/// Links the interfaces. Whether a component may import them is judged before.
+/// Links the key-value interfaces. A component's permission to import them is checked separately, before it
+/// starts.
 pub(crate) fn add_to_linker(linker: &mut Linker<State>) -> Result<()> {
     draft::add_to_linker(linker)?;
     draft2::add_to_linker(linker)
 }
 
 impl State {
-    fn open_store(&mut self, name: &str) -> Answer<Resource<Bucket>> {
+    fn open_store(&mut self, name: &str) -> StoreResult<Resource<Bucket>> {
         let service = self.service();
-        let name = if name.is_empty() { DEFAULT } else { name };
-        let own = service.data.as_ref().filter(|_| name == DEFAULT);
-        let store = match own {
-            Some(data) => Some(Arc::new(Exclusive::new(data, &service.swaps)) as Arc<dyn Store>),
+        let name = if name.is_empty() { DEFAULT_STORE } else { name };
+        let slot_store = service.data.as_ref().filter(|_| name == DEFAULT_STORE);
+        let store = match slot_store {
+            Some(data) => Some(Arc::new(ExclusiveStore::new(data, &service.swap_lock)) as Arc<dyn Store>),
             None => {
                 let (opened, providers) = self.providers();
                 opened.store(providers, name)
             }
         };
         let Some(store) = store else {
-            self.service()
-                .logs
-                .host(format!("it has no store {name:?}: name it in `uses.keyvalue` of the manifest"));
+            self.service().logs.log_host_message(format!(
+                "no store named {name:?}: add it to `uses.keyvalue` in the manifest"
+            ));
             return Err(Error::NoSuchStore);
         };
         self.resources().push(Bucket(store)).map_err(|e| Error::Other(e.to_string()))
     }
 
-    /// An open store, and how long it may take.
-    fn store_of(&mut self, bucket: &Resource<Bucket>) -> Answer<(Arc<dyn Store>, Duration)> {
-        let within = patience(self);
+    /// Returns the store behind `bucket` and the timeout for an operation on it.
+    fn store_and_timeout(&mut self, bucket: &Resource<Bucket>) -> StoreResult<(Arc<dyn Store>, Duration)> {
+        let timeout = outbound_timeout(self);
         let Bucket(store) = self.resources().get(bucket).map_err(|e| Error::Other(e.to_string()))?;
-        Ok((Arc::clone(store), within))
+        Ok((Arc::clone(store), timeout))
     }
 
-    async fn value_of(&mut self, bucket: &Resource<Bucket>, key: String) -> Answer<Option<Vec<u8>>> {
-        let (store, within) = self.store_of(bucket)?;
-        Ok(store.get(vec![key], within).await?.pop().flatten())
+    async fn read_value(&mut self, bucket: &Resource<Bucket>, key: String) -> StoreResult<Option<Vec<u8>>> {
+        let (store, timeout) = self.store_and_timeout(bucket)?;
+        Ok(store.get(vec![key], timeout).await?.pop().flatten())
     }
 
-    async fn pairs_of(
+    async fn read_pairs(
         &mut self,
         bucket: &Resource<Bucket>,
         keys: Vec<String>,
-    ) -> Answer<Vec<(String, Option<Vec<u8>>)>> {
-        let (store, within) = self.store_of(bucket)?;
-        let values = store.get(keys.clone(), within).await?;
+    ) -> StoreResult<Vec<(String, Option<Vec<u8>>)>> {
+        let (store, timeout) = self.store_and_timeout(bucket)?;
+        let values = store.get(keys.clone(), timeout).await?;
         Ok(keys.into_iter().zip(values).collect())
     }
 
-    async fn values_of(
+    async fn read_entries(
         &mut self,
         bucket: &Resource<Bucket>,
         keys: Vec<String>,
-    ) -> Answer<Vec<Option<(String, Vec<u8>)>>> {
-        let pairs = self.pairs_of(bucket, keys).await?;
+    ) -> StoreResult<Vec<Option<(String, Vec<u8>)>>> {
+        let pairs = self.read_pairs(bucket, keys).await?;
         Ok(pairs.into_iter().map(|(key, value)| Some((key, value?))).collect())
     }
 
-    async fn change(
+    async fn apply_changes(
         &mut self,
         bucket: &Resource<Bucket>,
         changes: impl IntoIterator<Item = (String, Option<Vec<u8>>)>,
-    ) -> Answer<()> {
-        let (store, within) = self.store_of(bucket)?;
-        Ok(store.set(changes.into_iter().collect(), within).await?)
+    ) -> StoreResult<()> {
+        let (store, timeout) = self.store_and_timeout(bucket)?;
+        Ok(store.set(changes.into_iter().collect(), timeout).await?)
     }
 
-    async fn keys_of(&mut self, bucket: &Resource<Bucket>, from: Option<u64>) -> Answer<KeyPage> {
-        let (store, within) = self.store_of(bucket)?;
-        Ok(store.keys(from, within).await?)
+    async fn read_key_page(
+        &mut self,
+        bucket: &Resource<Bucket>,
+        cursor: Option<u64>,
+    ) -> StoreResult<KeyPage> {
+        let (store, timeout) = self.store_and_timeout(bucket)?;
+        Ok(store.keys(cursor, timeout).await?)
     }
 }

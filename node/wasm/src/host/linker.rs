@@ -1,4 +1,4 @@
-//! What a component may import. What is not here, it cannot name.
+//! The host interfaces that a component may import. All other interfaces are unavailable.
 
 use super::bindings::HostBindings;
 use super::{blobstore, config, filesystem, keyvalue, logging, messaging, response_body, sockets};
@@ -14,10 +14,10 @@ use wasmtime_wasi_http::{WasiHttp, WasiHttpView};
 
 /// The linker that holds exactly what [`crate::component::imports`] names, for each component what it was granted. WASI 0.3
 /// needs an engine with concurrent tasks.
-pub(crate) fn linker(engine: &Engine, concurrent: bool) -> Result<Linker<State>> {
+pub(crate) fn build_linker(engine: &Engine, concurrent: bool) -> Result<Linker<State>> {
     let mut linker = Linker::<State>::new(engine);
     let l = &mut linker;
-    // Functions that are still marked unstable are there too: whoever was built with them needs them.
+    // Also link unstable functions: components that were built against them need them.
     let mut unstable = p2::bindings::LinkOptions::default();
     unstable.network_error_code(true);
     p2::add_to_linker_with_options_async(l, &unstable)?;
@@ -30,7 +30,7 @@ pub(crate) fn linker(engine: &Engine, concurrent: bool) -> Result<Linker<State>>
         wasmtime_wasi_http::p3::add_to_linker(l)?;
     }
     response_body::add_to_linker(l)?;
-    sockets::count(l, concurrent)?;
+    sockets::link_with_limits(l, concurrent)?;
     filesystem::add_to_linker(l, concurrent)?;
     config::add_to_linker(l)?;
     logging::add_to_linker(l)?;
@@ -40,7 +40,7 @@ pub(crate) fn linker(engine: &Engine, concurrent: bool) -> Result<Linker<State>>
     Ok(linker)
 }
 
-/// Whether a provider answers it.
+/// Returns whether `bindings` has a provider for the missing capability.
 fn is_provided(lacks: &Lacking, bindings: &HostBindings<'_>) -> bool {
     match lacks {
         Lacking::Topics => bindings.messaging.is_some(),
@@ -51,19 +51,19 @@ fn is_provided(lacks: &Lacking, bindings: &HostBindings<'_>) -> bool {
     }
 }
 
-/// Each import that is neither granted nor linked, with what is to be done.
-pub(crate) fn missing(imports: &[Import], bindings: &HostBindings<'_>) -> Vec<String> {
+/// Describes each import that is neither granted nor linked, with advice on how to fix it.
+pub(crate) fn missing_imports(imports: &[Import], bindings: &HostBindings<'_>) -> Vec<String> {
     let linked = || bindings.links.iter().map(|link| link.import.as_str());
-    let unmet = imports.iter().filter_map(UnmetImport::of);
+    let unmet = imports.iter().filter_map(UnmetImport::from_import);
     let mut missing: Vec<_> = unmet
         .filter(|import| !is_provided(&import.lacks, bindings))
         .filter(|import| !import.is_answered(linked(), bindings.data.is_some()))
         .map(|import| import.to_string())
         .collect();
-    let more = missing.len().saturating_sub(limit::MISSING_IMPORTS_NAMED);
-    if more > 0 {
+    let omitted = missing.len().saturating_sub(limit::MISSING_IMPORTS_NAMED);
+    if omitted > 0 {
         missing.truncate(limit::MISSING_IMPORTS_NAMED);
-        missing.push(format!("{more} more"));
+        missing.push(format!("{omitted} more"));
     }
     missing
 }

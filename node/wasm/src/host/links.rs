@@ -1,9 +1,9 @@
-//! Imports that somebody else answers: each call of one leaves the guest as encoded values
-//! ([`codec`]) and comes back as its result.
+//! Imports that are linked to other workloads. The arguments of each call are encoded ([`codec`]) and sent
+//! out of the guest, and the response is decoded as the call's result.
 
 use crate::codec;
 use crate::component::wit;
-use crate::instance::state::{State, patience};
+use crate::instance::state::{State, outbound_timeout};
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -13,31 +13,31 @@ use wasmtime::component::types::{ComponentFunc, ComponentInstance, ComponentItem
 use wasmtime::component::{Component, Linker, LinkerInstance, Type, Val};
 use wasmtime::{Engine, Error, Result};
 
-/// With less time than this nobody is asked.
-const WITHIN_MIN: Duration = Duration::from_millis(1);
+/// Minimum remaining time for a linked call to be attempted.
+const CALL_TIMEOUT_MIN: Duration = Duration::from_millis(1);
 
-/// An answer on its way: encoded results, or why there are none, in words.
+/// A future for the result of a linked call: the encoded results, or an error message.
 pub type Answered = Pin<Box<dyn Future<Output = std::result::Result<Vec<u8>, String>> + Send>>;
 
-/// Answers the functions of an interface.
+/// Handles calls to the functions of a linked interface.
 pub trait Answer: Send + Sync {
-    /// Calls a function by its full name, without the version of its interface, with encoded
-    /// parameters. Whoever asks waits no longer than `within`.
+    /// Calls a function with encoded parameters. `function` is the full name without the interface version.
+    /// The caller waits at most `within`.
     fn call(&self, function: String, params: Vec<u8>, within: Duration) -> Answered;
 }
 
-/// An interface that a component imports, and who answers it.
+/// An interface that a component imports, and the handler for its calls.
 #[derive(Clone)]
 pub struct Link {
-    /// The interface as the component names it, with or without its version.
+    /// The import's name in the component, with or without its version.
     pub import: String,
-    /// Who answers.
+    /// The handler for calls to the interface.
     pub answer: Arc<dyn Answer>,
 }
 
 impl Link {
-    /// Whether it is for this import.
-    fn is_for(&self, import: &str) -> bool {
+    /// Returns whether this link applies to `import`.
+    fn matches_import(&self, import: &str) -> bool {
         self.import == import || unversioned(import) == self.import
     }
 }
@@ -46,25 +46,27 @@ fn unversioned(interface: &str) -> &str {
     interface.split('@').next().unwrap_or(interface)
 }
 
-/// The link for an import, if there is one.
-pub(crate) fn of<'l>(links: &'l [Link], import: &str) -> Option<&'l Link> {
-    links.iter().find(|link| link.is_for(import))
+/// Returns the link for `import`, if there is one.
+pub(crate) fn find_link<'l>(links: &'l [Link], import: &str) -> Option<&'l Link> {
+    links.iter().find(|link| link.matches_import(import))
 }
 
-/// What the host grants, and beside it what these links answer of a component's imports.
-pub(crate) fn linker(
+/// Returns a copy of the `granted` linker, extended with the component's linked imports.
+pub(crate) fn extend_linker(
     granted: &Linker<State>,
     component: &Component,
     engine: &Engine,
     links: &[Link],
 ) -> Result<Linker<State>> {
     let mut linker = granted.clone();
-    // A link answers also what the host would.
+    // A link overrides the host's implementation of the same interface.
     linker.allow_shadowing(true);
     for (import, item) in component.component_type().imports(engine) {
-        let Some(link) = of(links, import) else { continue };
+        let Some(link) = find_link(links, import) else { continue };
         let ComponentItem::ComponentInstance(interface) = item.ty else {
-            return Err(Error::msg(format!("{import} is no interface, and cannot be linked to a workload")));
+            return Err(Error::msg(format!(
+                "{import} is not an interface, so it cannot be linked to a workload"
+            )));
         };
         bind(&mut linker.instance(import)?, import, &interface, engine, link)?;
     }
@@ -83,86 +85,86 @@ fn bind(
         let ty = match item.ty {
             ComponentItem::ComponentFunc(ty) => ty,
             ComponentItem::Type(_) => continue,
-            _ => return Err(Error::msg(format!("{function} cannot leave its node"))),
+            _ => return Err(Error::msg(format!("{function} cannot be called over a link"))),
         };
         if !ty.params().map(|(_, ty)| ty).chain(ty.results()).all(|ty| wit::is_plain(&ty)) {
             return Err(Error::msg(format!(
-                "{function} passes a resource or stream, which stays on its node"
+                "{function} passes a resource or stream, which cannot be sent over a link"
             )));
         }
-        let answer = Arc::clone(&link.answer);
+        let handler = Arc::clone(&link.answer);
         if ty.async_() {
-            // The guest's other tasks go on meanwhile.
-            let answer = Arc::new(Apart(answer));
+            // The guest's other tasks keep running during the call.
+            let handler = Arc::new(SpawnedHandler(handler));
             linker.func_new_concurrent(name, move |store, ty, params, results| {
-                let (answer, function) = (Arc::clone(&answer), function.clone());
-                let within = store.with(|mut store| patience(store.get()));
-                Box::pin(async move { call(&*answer, function, &ty, params, results, within).await })
+                let (handler, function) = (Arc::clone(&handler), function.clone());
+                let timeout = store.with(|mut store| outbound_timeout(store.get()));
+                Box::pin(async move { call(&*handler, function, &ty, params, results, timeout).await })
             })?;
         } else {
             linker.func_new_async(name, move |store, ty, params, results| {
-                let (answer, function) = (Arc::clone(&answer), function.clone());
-                let within = patience(store.data());
-                Box::new(async move { call(&*answer, function, &ty, params, results, within).await })
+                let (handler, function) = (Arc::clone(&handler), function.clone());
+                let timeout = outbound_timeout(store.data());
+                Box::new(async move { call(&*handler, function, &ty, params, results, timeout).await })
             })?;
         }
     }
     Ok(())
 }
 
-/// Answers in a task of its own. An async function is polled within the event loop of its guest,
-/// and an answer may come from another guest: wasmtime panics where one loop runs within another.
-struct Apart(Arc<dyn Answer>);
+/// Runs each call in a separate task. An async function is polled inside its guest's event loop, the callee
+/// may be another guest, and wasmtime panics if event loops are nested.
+struct SpawnedHandler(Arc<dyn Answer>);
 
-impl Answer for Apart {
+impl Answer for SpawnedHandler {
     fn call(&self, function: String, params: Vec<u8>, within: Duration) -> Answered {
         let answer = Arc::clone(&self.0);
         Box::pin(async move {
-            // Whoever stops waiting ends the task.
-            let mut asked = JoinSet::new();
-            asked.spawn(async move { answer.call(function, params, within).await });
-            match asked.join_next().await {
+            // Dropping this future aborts the task.
+            let mut tasks = JoinSet::new();
+            tasks.spawn(async move { answer.call(function, params, within).await });
+            match tasks.join_next().await {
                 Some(Ok(answer)) => answer,
                 Some(Err(error)) => Err(error.to_string()),
-                None => Err("nobody was asked".to_owned()),
+                None => Err("the call was not started".to_owned()),
             }
         })
     }
 }
 
 async fn call(
-    answer: &dyn Answer,
+    handler: &dyn Answer,
     function: String,
     ty: &ComponentFunc,
     params: &[Val],
     results: &mut [Val],
-    within: Duration,
+    timeout: Duration,
 ) -> Result<()> {
     let mut bytes = Vec::new();
     for (value, (_, ty)) in params.iter().zip(ty.params()) {
         codec::encode(value, &ty, &mut bytes)?;
     }
     let types: Vec<Type> = ty.results().collect();
-    let answered = if within < WITHIN_MIN {
-        Err("no time is left for it".to_owned())
+    let response = if timeout < CALL_TIMEOUT_MIN {
+        Err("no time is left before the deadline".to_owned())
     } else {
-        answer.call(function.clone(), bytes, within).await
+        handler.call(function.clone(), bytes, timeout).await
     };
-    match answered {
+    match response {
         Ok(bytes) => {
             let values = codec::decode(&bytes, &types)?;
             results.iter_mut().zip(values).for_each(|(result, value)| *result = value);
             Ok(())
         }
-        Err(why) => {
-            let why = format!("{function} gave no answer: {why}");
+        Err(reason) => {
+            let reason = format!("the call to {function} failed: {reason}");
             match (&types[..], results) {
-                // An interface that has words for errors is told; any other call ends here.
+                // A function that returns `result<_, string>` receives the error. Any other function traps.
                 ([Type::Result(ty)], [result]) if ty.err() == Some(Type::String) => {
-                    *result = Val::Result(Err(Some(Box::new(Val::String(why)))));
+                    *result = Val::Result(Err(Some(Box::new(Val::String(reason)))));
                     Ok(())
                 }
-                _ => Err(Error::msg(why)),
+                _ => Err(Error::msg(reason)),
             }
         }
     }

@@ -1,4 +1,4 @@
-//! `wasi:logging`: to the service's log, or to the standard error of a program.
+//! Implements `wasi:logging`, which writes to the service's log or to a program's standard error.
 
 use crate::component::interfaces::logging::{INTERFACE, VERSION};
 use crate::instance::state::State;
@@ -11,7 +11,7 @@ use wasmtime_wasi::cli::StdoutStream;
 #[derive(ComponentType, Lift, Clone, Copy)]
 #[component(enum)]
 #[repr(u8)]
-#[expect(dead_code, reason = "guests make them")]
+#[expect(dead_code, reason = "constructed by guests")]
 enum Level {
     #[component(name = "trace")]
     Trace,
@@ -28,7 +28,7 @@ enum Level {
 }
 
 impl Level {
-    fn text(self) -> &'static str {
+    fn as_str(self) -> &'static str {
         match self {
             Self::Trace => "TRACE",
             Self::Debug => "DEBUG",
@@ -44,17 +44,17 @@ impl Level {
 pub(crate) fn add_to_linker(linker: &mut Linker<State>) -> Result<()> {
     let mut logging = linker.instance(&format!("{INTERFACE}@{VERSION}"))?;
     logging.func_wrap("log", |store, (level, context, message): (Level, String, String)| {
-        let of = if context.is_empty() { String::new() } else { format!("{context}: ") };
-        write(store.data(), format!("{} {of}{message}\n", level.text()).into());
+        let prefix = if context.is_empty() { String::new() } else { format!("{context}: ") };
+        write(store.data(), format!("{} {prefix}{message}\n", level.as_str()).into());
         Ok(())
     })
 }
 
 fn write(state: &State, line: Bytes) {
-    let mut output = match state.program_errors() {
+    let mut output = match state.program_stderr() {
         Some(output) => output.p2_stream(),
         None => GuestOutput::new(LogStream::Stderr, &state.service().logs).p2_stream(),
     };
-    // A program whose output is full is ended for that.
+    // The error can be ignored: a program that exceeds its output limit is terminated.
     let _ = output.write(line);
 }

@@ -1,8 +1,7 @@
-//! Messages between workloads, as components publish and get them: by both versions of
-//! `wasmcloud:messaging`, and by `orbweave:mesh` what these have no words for.
+//! Lets components publish and receive messages, through both versions of `wasmcloud:messaging` and through
+//! `orbweave:mesh` for features that those lack.
 //!
-//! Who carries them is the driver's business ([`Messaging`]); without one the interfaces are not
-//! granted.
+//! The driver supplies the transport ([`Messaging`]). Without one, the interfaces are not granted.
 
 pub(crate) mod consumer;
 pub(crate) mod p3;
@@ -13,7 +12,8 @@ use std::sync::Arc;
 use wasmtime::Result;
 use wasmtime::component::Linker;
 
-/// Links the interfaces. Whether a component may import them is judged before.
+/// Links the messaging interfaces. A component's permission to import them is checked separately, before it
+/// starts.
 pub(crate) fn add_to_linker(linker: &mut Linker<State>, concurrent: bool) -> Result<()> {
     consumer::add_to_linker(linker)?;
     if concurrent { p3::add_to_linker(linker) } else { Ok(()) }
@@ -21,7 +21,8 @@ pub(crate) fn add_to_linker(linker: &mut Linker<State>, concurrent: bool) -> Res
 
 impl State {
     fn messaging(&self) -> std::result::Result<Arc<dyn Messaging>, MessagingError> {
-        let none = || MessagingError::Unavailable("this host carries no messages".to_owned());
-        self.service().messaging.clone().ok_or_else(none)
+        let unavailable =
+            || MessagingError::Unavailable("messaging is not available on this host".to_owned());
+        self.service().messaging.clone().ok_or_else(unavailable)
     }
 }

@@ -23,24 +23,24 @@ use wasmtime_wasi::p3::bindings::sockets::types::{
 use wasmtime_wasi::p3::sockets::SocketError;
 use wasmtime_wasi::sockets::{WasiSockets, WasiSocketsCtx, WasiSocketsCtxView, WasiSocketsView};
 
-/// Counts the sockets that are made through interfaces that were linked before.
-pub(crate) fn count(linker: &mut Linker<State>, concurrent: bool) -> Result<()> {
+/// Overrides the already linked socket functions, so that each new socket counts against the limits.
+pub(crate) fn link_with_limits(linker: &mut Linker<State>, concurrent: bool) -> Result<()> {
     linker.allow_shadowing(true);
     tcp_create_socket::add_to_linker::<_, WasiSockets>(linker, State::new_socket)?;
     udp_create_socket::add_to_linker::<_, WasiSockets>(linker, State::new_socket)?;
     if concurrent {
-        // In 0.3 the functions that make sockets stand among all others.
+        // In WASI 0.3, the constructors share an interface with all other socket functions.
         let mut sockets = linker.instance("wasi:sockets/types@0.3.0")?;
         sockets.func_wrap("[static]tcp-socket.create", |mut store, (family,): (IpAddressFamily,)| {
-            let made = HostTcpSocket::create(&mut store.data_mut().new_socket(), family);
-            Ok((told(store.data_mut(), made)?,))
+            let created = HostTcpSocket::create(&mut store.data_mut().new_socket(), family);
+            Ok((to_guest_result(store.data_mut(), created)?,))
         })?;
         sockets.func_wrap_async(
             "[static]udp-socket.create",
             |mut store, (family,): (IpAddressFamily,)| {
                 Box::new(async move {
-                    let made = HostUdpSocket::create(&mut store.data_mut().new_socket(), family).await;
-                    Ok((told(store.data_mut(), made)?,))
+                    let created = HostUdpSocket::create(&mut store.data_mut().new_socket(), family).await;
+                    Ok((to_guest_result(store.data_mut(), created)?,))
                 })
             },
         )?;
@@ -50,32 +50,33 @@ pub(crate) fn count(linker: &mut Linker<State>, concurrent: bool) -> Result<()> 
     Ok(())
 }
 
-/// What the guest is told: a socket or an error of the interface.
-fn told<S>(
+/// Converts the result of creating a socket into the result for the guest: a socket or an error code.
+fn to_guest_result<S>(
     state: &mut State,
-    made: std::result::Result<S, SocketError>,
+    created: std::result::Result<S, SocketError>,
 ) -> Result<std::result::Result<S, types::ErrorCode>> {
-    match made {
+    match created {
         Ok(socket) => Ok(Ok(socket)),
         Err(error) => Ok(Err(state.sockets().convert_error_code(error)?)),
     }
 }
 
 impl State {
-    /// Sockets for somebody who is about to make one.
+    /// Returns the context for creating a socket. Acquires a permit, or makes the context deny creation if
+    /// none is available.
     pub(crate) fn new_socket(&mut self) -> WasiSocketsCtxView<'_> {
-        let has_enough = self.socket_files().0.len() >= limit::SOCKETS_PER_CALL_MAX;
+        let is_at_limit = self.socket_permits().0.len() >= limit::SOCKETS_PER_CALL_MAX;
         let service = self.service();
-        let place = match &service.providers.network {
-            _ if has_enough => None,
+        let permit = match &service.providers.network {
+            _ if is_at_limit => None,
             Some(network) => network.socket(),
             None => {
-                let file = Arc::clone(&service.runtime.sockets).try_acquire_owned();
+                let file = Arc::clone(&service.runtime.socket_permits).try_acquire_owned();
                 file.ok().map(|file| Box::new(file) as SocketPlace)
             }
         };
-        match place {
-            Some(place) => self.socket_files().0.push(place),
+        match permit {
+            Some(permit) => self.socket_permits().0.push(permit),
             None => *self.ctx().ctx.sockets() = WasiSocketsCtx::default(),
         }
         self.sockets()

@@ -1,4 +1,5 @@
-//! A turn to run: one of the service's, and one of the pool's.
+//! Admission control for calls. A call needs one permit from its service and one from the runtime's instance
+//! pool.
 
 use super::shared::Shared;
 use crate::error::CallError;
@@ -8,39 +9,42 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
 use tokio::sync::{Semaphore, SemaphorePermit, TryAcquireError};
 
-/// A call that is counted as outstanding, waiting or running.
-pub(crate) struct Outstanding {
+/// Guard that counts a call as outstanding while it is waiting or running.
+pub(crate) struct OutstandingCall {
     service: Arc<Shared>,
 }
 
-/// The right to one instance. It must outlive the instance's store.
-pub(crate) struct Turn {
-    outstanding: Outstanding,
+/// A permit to run one instance. Must outlive the instance's store.
+pub(crate) struct InstancePermit {
+    outstanding: OutstandingCall,
 }
 
-impl Outstanding {
-    /// Counts the call, or refuses it where too many wait already.
+impl OutstandingCall {
+    /// Registers a call as outstanding, or returns `NoCapacity` if too many calls are already waiting.
     pub(crate) fn new(service: &Arc<Shared>) -> Result<Self, CallError> {
         let before = service.outstanding.fetch_add(1, Relaxed);
         let this = Self { service: Arc::clone(service) };
-        let most = service.limits.concurrent.saturating_add(limit::WAITING_MAX);
-        if before >= most { Err(CallError::NoCapacity) } else { Ok(this) }
+        let max_outstanding = service.limits.concurrent.saturating_add(limit::WAITING_MAX);
+        if before >= max_outstanding { Err(CallError::NoCapacity) } else { Ok(this) }
     }
 
-    /// Waits for a turn until the deadline.
-    pub(crate) async fn turn(self, deadline: Instant) -> Result<Turn, CallError> {
+    /// Waits for an instance permit. Returns `NoCapacity` if the deadline passes first.
+    pub(crate) async fn acquire_permit(self, deadline: Instant) -> Result<InstancePermit, CallError> {
         let service = &self.service;
-        let of_service = take(&service.turns, deadline).await?;
-        let of_pool = take(&service.runtime.instances, deadline).await?;
-        // Forgotten only now, so that a caller that gave up while waiting leaks neither.
-        of_service.forget();
-        of_pool.forget();
-        service.runtime.ticker.guest_begins();
-        Ok(Turn { outstanding: self })
+        let service_permit = acquire_before_deadline(&service.call_permits, deadline).await?;
+        let pool_permit = acquire_before_deadline(&service.runtime.instance_permits, deadline).await?;
+        // Forget the permits only once both are held, so that a caller cancelled while waiting leaks neither.
+        service_permit.forget();
+        pool_permit.forget();
+        service.runtime.ticker.guest_started();
+        Ok(InstancePermit { outstanding: self })
     }
 }
 
-async fn take(semaphore: &Semaphore, deadline: Instant) -> Result<SemaphorePermit<'_>, CallError> {
+async fn acquire_before_deadline(
+    semaphore: &Semaphore,
+    deadline: Instant,
+) -> Result<SemaphorePermit<'_>, CallError> {
     match semaphore.try_acquire() {
         Ok(permit) => return Ok(permit),
         Err(TryAcquireError::Closed) => return Err(CallError::NoCapacity),
@@ -52,16 +56,16 @@ async fn take(semaphore: &Semaphore, deadline: Instant) -> Result<SemaphorePermi
     }
 }
 
-impl Drop for Turn {
+impl Drop for InstancePermit {
     fn drop(&mut self) {
         let service = &self.outstanding.service;
-        service.runtime.ticker.guest_ended();
-        service.runtime.instances.add_permits(1);
-        service.turns.add_permits(1);
+        service.runtime.ticker.guest_exited();
+        service.runtime.instance_permits.add_permits(1);
+        service.call_permits.add_permits(1);
     }
 }
 
-impl Drop for Outstanding {
+impl Drop for OutstandingCall {
     fn drop(&mut self) {
         self.service.outstanding.fetch_sub(1, Relaxed);
     }

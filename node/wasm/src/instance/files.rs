@@ -1,6 +1,6 @@
 //! The directories and file streams that one instance has open.
 
-use crate::files::replica::Found;
+use crate::files::replica::MountedDirs;
 use crate::limit;
 use std::marker::PhantomData;
 use std::sync::Arc;
@@ -9,38 +9,44 @@ use wasmtime::component::{Resource, ResourceTable};
 use wasmtime_wasi::p2::bindings::filesystem::types::DirectoryEntryStream;
 use wasmtime_wasi::p2::{DynInputStream, DynOutputStream};
 
-/// What one instance has of its files.
+/// The mounted directories and open file streams of one instance.
 pub(crate) struct InstanceFiles {
-    pub found: Arc<Found>,
-    pub readers: Held<DynInputStream>,
-    pub writers: Held<DynOutputStream>,
-    pub lists: Held<DirectoryEntryStream>,
-    /// The same of WASI 0.3.
-    pub lists_async: Arc<Semaphore>,
+    pub mounted: Arc<MountedDirs>,
+    pub readers: TrackedResources<DynInputStream>,
+    pub writers: TrackedResources<DynOutputStream>,
+    pub listings: TrackedResources<DirectoryEntryStream>,
+    /// Permits for WASI 0.3 directory listings.
+    pub p3_listing_permits: Arc<Semaphore>,
 }
 
 impl InstanceFiles {
-    pub(crate) fn new(found: &Arc<Found>) -> Self {
+    pub(crate) fn new(found: &Arc<MountedDirs>) -> Self {
         let (readers, writers, lists) = Default::default();
         let lists_async = Arc::new(Semaphore::new(limit::FILE_LISTS_MAX));
-        Self { found: Arc::clone(found), readers, writers, lists, lists_async }
+        Self {
+            mounted: Arc::clone(found),
+            readers,
+            writers,
+            listings: lists,
+            p3_listing_permits: lists_async,
+        }
     }
 }
 
-/// Resources of one kind that an instance has, by their numbers.
-pub(crate) struct Held<T>(Vec<u32>, PhantomData<fn() -> T>);
+/// Tracks the handles of an instance's resources of one type, in order to limit their number.
+pub(crate) struct TrackedResources<T>(Vec<u32>, PhantomData<fn() -> T>);
 
-impl<T: Send + 'static> Held<T> {
-    /// Takes note of one more, unless there are enough.
-    pub(crate) fn admit(&mut self, table: &ResourceTable, new: &Resource<T>, max: usize) -> bool {
+impl<T: Send + 'static> TrackedResources<T> {
+    /// Starts tracking `new`. Returns `false` if `max` resources are already live.
+    pub(crate) fn try_track(&mut self, table: &ResourceTable, new: &Resource<T>, max: usize) -> bool {
         self.0.retain(|number| table.get(&Resource::<T>::new_borrow(*number)).is_ok());
-        let has_room = self.0.len() < max;
-        self.0.extend(has_room.then(|| new.rep()));
-        has_room
+        let has_capacity = self.0.len() < max;
+        self.0.extend(has_capacity.then(|| new.rep()));
+        has_capacity
     }
 }
 
-impl<T> Default for Held<T> {
+impl<T> Default for TrackedResources<T> {
     fn default() -> Self {
         Self(Vec::new(), PhantomData)
     }

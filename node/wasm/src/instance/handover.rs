@@ -1,8 +1,8 @@
-//! The time before a guest hands its response over.
+//! Buffers a response body that a guest writes before it sets the response.
 //!
-//! `wasi:http` lets a guest write a body before `response-outparam.set`, and some SDKs do
-//! so. Nobody reads until then, and the guest would wait for room that never comes. So the
-//! guest's own task reads for it, up to [`limit::EARLY_BODY_BYTES_MAX`].
+//! `wasi:http` lets a guest write a body before `response-outparam.set`, and some SDKs do so. The body has no
+//! reader until then, so the guest would block forever on a full buffer. The guest's own task therefore reads
+//! ahead, up to [`limit::EARLY_BODY_BYTES_MAX`].
 
 use crate::limit;
 use bytes::{Bytes, BytesMut};
@@ -19,120 +19,127 @@ use wasmtime_wasi_http::Error;
 use wasmtime_wasi_http::p2::body::HyperOutgoingBody;
 use wasmtime_wasi_http::p2::types::HostOutgoingResponse;
 
-/// What a guest and its host share until the response is handed over.
+/// State that a guest and its host share until the guest sets the response.
 #[derive(Clone)]
 pub(crate) struct Handover(Arc<Shared>);
 
 struct Shared {
-    until: Instant,
-    head_request: bool,
-    reader: Mutex<Reader>,
+    deadline: Instant,
+    is_head_request: bool,
+    reader: Mutex<ReadAhead>,
 }
 
-struct Reader {
-    open: bool,
-    /// Of the response that was begun last.
-    body: Option<Arc<Mutex<Early>>>,
-    /// What may still be read, of all bodies together.
-    room: usize,
+struct ReadAhead {
+    is_active: bool,
+    /// Body of the most recently created response.
+    body: Option<Arc<Mutex<BufferedBody>>>,
+    /// Number of bytes that may still be buffered, across all bodies.
+    remaining_bytes: usize,
 }
 
-/// A body, and what was read of it before its response was handed over.
-struct Early {
-    read: BytesMut,
-    failed: Option<Error>,
+/// A response body, and the part of it that was buffered before the response was set.
+struct BufferedBody {
+    buffer: BytesMut,
+    error: Option<Error>,
     rest: HyperOutgoingBody,
 }
 
-/// A guest wrote more than is read before its response is handed over.
+/// Error for a guest that exceeded the buffer limit before it set its response.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "it wrote more than {} MiB of its response's body before it handed the response over: \
-     call response-outparam.set first, then write the body",
+    "the guest wrote more than {} MiB of the response body before setting the response: call \
+     response-outparam.set first, then write the body",
     limit::EARLY_BODY_BYTES_MAX >> 20
 )]
-struct TooEarly;
+struct EarlyBodyTooLarge;
 
 impl Handover {
-    /// The response is due at `until`, and has no body if it answers HEAD.
-    pub(crate) fn new(until: Instant, method: &http::Method) -> Self {
-        let reader = Reader { open: true, body: None, room: limit::EARLY_BODY_BYTES_MAX };
+    /// Creates the state for a response that is due at `deadline`. A response to a HEAD request has no body.
+    pub(crate) fn new(deadline: Instant, method: &http::Method) -> Self {
+        let reader = ReadAhead { is_active: true, body: None, remaining_bytes: limit::EARLY_BODY_BYTES_MAX };
         let head_request = *method == http::Method::HEAD;
-        Self(Arc::new(Shared { until, head_request, reader: Mutex::new(reader) }))
+        Self(Arc::new(Shared { deadline, is_head_request: head_request, reader: Mutex::new(reader) }))
     }
 
-    /// When the response is due, while it is.
-    pub(crate) fn due(&self) -> Option<Instant> {
-        lock(&self.0.reader).open.then_some(self.0.until)
+    /// Returns the deadline for the response, or `None` once the response is set.
+    pub(crate) fn response_deadline(&self) -> Option<Instant> {
+        lock(&self.0.reader).is_active.then_some(self.0.deadline)
     }
 
-    /// The response is handed over: its reader sees to the rest.
-    pub(crate) fn done(&self) {
+    /// Marks the response as set. Its consumer reads the rest of the body.
+    pub(crate) fn complete(&self) {
         let mut reader = lock(&self.0.reader);
-        (reader.open, reader.body) = (false, None);
+        (reader.is_active, reader.body) = (false, None);
     }
 
-    /// Drives a guest, and reads what it writes too early.
-    pub(crate) async fn during<T>(&self, mut guest: Pin<&mut impl Future<Output = Result<T>>>) -> Result<T> {
+    /// Polls `guest` to completion, buffering any body that it writes before it sets the response.
+    pub(crate) async fn drive_guest<T>(
+        &self,
+        mut guest: Pin<&mut impl Future<Output = Result<T>>>,
+    ) -> Result<T> {
         poll_fn(|cx| match guest.as_mut().poll(cx) {
-            // Reading makes room, which wakes the guest.
-            Poll::Pending => match self.read(cx) {
+            // Reading frees buffer space, which wakes the guest.
+            Poll::Pending => match self.read_ahead(cx) {
                 Ok(()) => Poll::Pending,
-                Err(too_early) => Poll::Ready(Err(too_early.into())),
+                Err(error) => Poll::Ready(Err(error.into())),
             },
-            ended => ended,
+            result => result,
         })
         .await
     }
 
-    fn read(&self, cx: &mut Context<'_>) -> std::result::Result<(), TooEarly> {
+    fn read_ahead(&self, cx: &mut Context<'_>) -> std::result::Result<(), EarlyBodyTooLarge> {
         let mut reader = lock(&self.0.reader);
-        let Reader { body: Some(body), room, .. } = &mut *reader else { return Ok(()) };
-        lock(body).read_ahead(cx, room)
+        let ReadAhead { body: Some(body), remaining_bytes, .. } = &mut *reader else { return Ok(()) };
+        lock(body).read_ahead(cx, remaining_bytes)
     }
 
     /// Whether the request's method is HEAD.
     pub(crate) fn is_head_request(&self) -> bool {
-        self.0.head_request
+        self.0.is_head_request
     }
 
-    pub(crate) fn begin(&self, response: &mut HostOutgoingResponse) {
+    pub(crate) fn start_buffering(&self, response: &mut HostOutgoingResponse) {
         let mut reader = lock(&self.0.reader);
-        if let Some(rest) = response.body.take_if(|_| reader.open) {
-            let early = Arc::new(Mutex::new(Early { read: BytesMut::new(), failed: None, rest }));
+        if let Some(rest) = response.body.take_if(|_| reader.is_active) {
+            let early = Arc::new(Mutex::new(BufferedBody { buffer: BytesMut::new(), error: None, rest }));
             reader.body = Some(Arc::clone(&early));
             response.body = Some(EarlyBody(early).boxed_unsync());
         }
     }
 }
 
-/// Whether an answer to such a request, with such a status, ends with its head (RFC 9110,
-/// section 6.4.1). Its `content-length` then says how long the body would be.
-pub(crate) fn ends_with_head(head_request: bool, status: StatusCode) -> bool {
+/// Returns whether a response has no body because of its request method or status (RFC 9110, section 6.4.1).
+/// Its `content-length` then gives the length that the body would have.
+pub(crate) fn is_bodiless(head_request: bool, status: StatusCode) -> bool {
     head_request || matches!(status, StatusCode::NO_CONTENT | StatusCode::NOT_MODIFIED)
 }
 
-impl Early {
-    fn read_ahead(&mut self, cx: &mut Context<'_>, room: &mut usize) -> std::result::Result<(), TooEarly> {
-        while self.failed.is_none()
+impl BufferedBody {
+    fn read_ahead(
+        &mut self,
+        cx: &mut Context<'_>,
+        remaining_bytes: &mut usize,
+    ) -> std::result::Result<(), EarlyBodyTooLarge> {
+        while self.error.is_none()
             && let Poll::Ready(Some(frame)) = Pin::new(&mut self.rest).poll_frame(cx)
         {
             match frame.map(Frame::into_data) {
                 Ok(Ok(data)) => {
-                    *room = room.checked_sub(data.len()).ok_or(TooEarly)?;
-                    self.read.extend_from_slice(&data);
+                    *remaining_bytes = remaining_bytes.checked_sub(data.len()).ok_or(EarlyBodyTooLarge)?;
+                    self.buffer.extend_from_slice(&data);
                 }
-                // Trailers do not travel.
+                // Trailers are not forwarded.
                 Ok(Err(_)) => {}
-                Err(error) => self.failed = Some(error),
+                Err(error) => self.error = Some(error),
             }
         }
         Ok(())
     }
 }
 
-/// The body of a response: what was read too early, then the rest.
-struct EarlyBody(Arc<Mutex<Early>>);
+/// A response body that yields the buffered bytes first, then the rest of the stream.
+struct EarlyBody(Arc<Mutex<BufferedBody>>);
 
 impl Body for EarlyBody {
     type Data = Bytes;
@@ -143,10 +150,10 @@ impl Body for EarlyBody {
         cx: &mut Context<'_>,
     ) -> Poll<Option<std::result::Result<Frame<Bytes>, Error>>> {
         let mut early = lock(&self.0);
-        if !early.read.is_empty() {
-            return Poll::Ready(Some(Ok(Frame::data(std::mem::take(&mut early.read).freeze()))));
+        if !early.buffer.is_empty() {
+            return Poll::Ready(Some(Ok(Frame::data(std::mem::take(&mut early.buffer).freeze()))));
         }
-        match early.failed.take() {
+        match early.error.take() {
             Some(error) => Poll::Ready(Some(Err(error))),
             None => Pin::new(&mut early.rest).poll_frame(cx),
         }

@@ -5,36 +5,39 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use tokio::sync::Semaphore;
 
-/// What all uploads of one instance have of the host.
+/// Host resources used by all uploads of one instance.
 pub(crate) struct Uploads {
-    /// Bytes that wait to be taken.
-    pub bytes: AtomicUsize,
-    pub places: Arc<Semaphore>,
+    /// Number of buffered bytes that containers have not read yet.
+    pub buffered_bytes: AtomicUsize,
+    pub permits: Arc<Semaphore>,
 }
 
 impl Default for Uploads {
     fn default() -> Self {
         let places = Arc::new(Semaphore::new(limit::UPLOADS_AT_ONCE_MAX));
-        Self { bytes: AtomicUsize::new(0), places }
+        Self { buffered_bytes: AtomicUsize::new(0), permits: places }
     }
 }
 
-/// What an instance has in the host's memory of values that it may swap.
+/// Host memory, in bytes, that an instance's pending compare-and-swap operations hold.
 #[derive(Default)]
 pub(crate) struct SwapBytes(usize);
 
 impl SwapBytes {
-    pub(crate) fn take(&mut self, bytes: usize) -> std::result::Result<(), String> {
+    pub(crate) fn reserve(&mut self, bytes: usize) -> std::result::Result<(), String> {
         let sum = self.0.saturating_add(bytes);
         if sum > limit::SWAPS_BYTES_MAX {
-            let most = limit::SWAPS_BYTES_MAX >> 20;
-            return Err(format!("values of more than {most} MiB wait to be swapped: drop some `cas` first"));
+            let max_mib = limit::SWAPS_BYTES_MAX >> 20;
+            return Err(format!(
+                "pending compare-and-swap operations hold more than {max_mib} MiB: drop some `cas` resources \
+                 first"
+            ));
         }
         self.0 = sum;
         Ok(())
     }
 
-    pub(crate) fn free(&mut self, bytes: usize) {
+    pub(crate) fn release(&mut self, bytes: usize) {
         self.0 = self.0.saturating_sub(bytes);
     }
 }
@@ -44,13 +47,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_that_wait_to_be_swapped_are_bounded_together() {
+    fn pending_swaps_share_one_memory_limit() {
         let mut swaps = SwapBytes::default();
         let half = limit::SWAPS_BYTES_MAX / 2;
-        swaps.take(half).unwrap();
-        swaps.take(half).unwrap();
-        assert!(swaps.take(1).unwrap_err().contains("drop some"));
-        swaps.free(half);
-        swaps.take(1).unwrap();
+        swaps.reserve(half).unwrap();
+        swaps.reserve(half).unwrap();
+        assert!(swaps.reserve(1).unwrap_err().contains("drop some"));
+        swaps.release(half);
+        swaps.reserve(1).unwrap();
     }
 }

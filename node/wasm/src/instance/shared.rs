@@ -1,10 +1,10 @@
 //! The state that instances share: per service, and per runtime.
 
 use super::state::State;
-use crate::component::exports::Table;
+use crate::component::exports::ExportTable;
 use crate::config::InstanceLimits;
-use crate::cpu::fair::{FairPool, Share};
-use crate::cpu::offload::Patience;
+use crate::cpu::fair::{CpuUsage, FairPool};
+use crate::cpu::offload::DispatchPolicy;
 use crate::cpu::ticker::Ticker;
 use crate::error::CallError;
 use crate::files::ReplicaFiles;
@@ -21,65 +21,66 @@ use wasmtime::component::InstancePre;
 
 /// The resources that all services of a runtime share.
 pub(crate) struct RuntimeResources {
-    pub(crate) instances: Semaphore,
-    pub(crate) sockets: Arc<Semaphore>,
-    pub(crate) fair: FairPool,
+    pub(crate) instance_permits: Semaphore,
+    pub(crate) socket_permits: Arc<Semaphore>,
+    pub(crate) fair_pool: FairPool,
     pub(crate) ticker: Ticker,
 }
 
-/// What all calls of one service share.
+/// State shared by all calls of one service.
 pub(crate) struct Shared {
     pub(crate) runtime: Arc<RuntimeResources>,
     pub(crate) name: String,
     pub(crate) pre: InstancePre<State>,
-    pub(crate) table: Table,
+    pub(crate) export_table: ExportTable,
     pub(crate) limits: InstanceLimits,
     pub(crate) env: Vec<(String, String)>,
     pub(crate) logs: Arc<Logs>,
     pub(crate) data: Option<Arc<dyn Data>>,
-    /// Held alone while a value of `data` is compared and swapped.
-    pub(crate) swaps: Arc<RwLock<()>>,
+    /// Locked exclusively during a compare-and-swap on `data`.
+    pub(crate) swap_lock: Arc<RwLock<()>>,
     pub(crate) messaging: Option<Arc<dyn Messaging>>,
     pub(crate) providers: Providers,
     pub(crate) files: ReplicaFiles,
-    pub(crate) turns: Semaphore,
+    pub(crate) call_permits: Semaphore,
     pub(crate) outstanding: AtomicU32,
-    pub(crate) share: Arc<Share>,
-    pub(crate) patience: Patience,
-    /// Then a call has no effect, and may be thrown away and made again.
+    pub(crate) share: Arc<CpuUsage>,
+    pub(crate) dispatch_policy: DispatchPolicy,
+    /// Whether the component has no imports. Its calls then have no side effects, and can be discarded and
+    /// repeated.
     pub(crate) imports_nothing: bool,
-    /// Told when calls under way shall end, after `turns` was closed.
-    pub(crate) ended: Notify,
+    /// Notified when calls in progress must stop, after `call_permits` has been closed.
+    pub(crate) stop_signal: Notify,
 }
 
 impl Shared {
     /// Waits until the service is [ended](crate::Service::end).
-    pub(crate) async fn end(&self) {
-        let told = self.ended.notified();
-        if !self.turns.is_closed() {
-            told.await;
+    pub(crate) async fn wait_for_stop(&self) {
+        let notified = self.stop_signal.notified();
+        if !self.call_permits.is_closed() {
+            notified.await;
         }
     }
 
-    /// Why a guest was dropped before its answer.
-    pub(crate) fn why_dropped(&self) -> CallError {
-        if self.turns.is_closed() { CallError::replica_ended() } else { CallError::DeadlineExceeded }
+    /// Returns the error for a guest that was dropped before it completed.
+    pub(crate) fn abort_error(&self) -> CallError {
+        if self.call_permits.is_closed() { CallError::replica_stopped() } else { CallError::DeadlineExceeded }
     }
 
     pub(crate) fn engine(&self) -> &Engine {
         self.pre.engine()
     }
 
-    /// When a call that may take `within` must be over.
+    /// Returns the deadline of a call with the timeout `within`, capped by the service's `call_time`.
     pub(crate) fn deadline(&self, within: Duration) -> Instant {
         let now = Instant::now();
         now.checked_add(within.min(self.limits.call_time)).unwrap_or(now)
     }
 
-    /// Tells the service's log why a guest ended badly: its caller may be far away.
-    pub(crate) fn note(&self, error: &CallError) {
+    /// Writes a guest's failure to the service's log, because the caller may be on another node.
+    pub(crate) fn log_failure(&self, error: &CallError) {
         if !error.nothing_ran() {
-            self.logs.host(format!("a call ended: {error}"));
+            self.logs.log_host_message(format!("a call failed: {error}"));
         }
     }
 }

@@ -8,32 +8,37 @@ use tokio::sync::Semaphore;
 use wasmtime_wasi::WasiCtxBuilder;
 use wasmtime_wasi::sockets::SocketAddrUse;
 
-/// Lets a guest connect where it may, and nothing else.
-pub(crate) fn connect_only(wasi: &mut WasiCtxBuilder, network: Option<&Arc<dyn Network>>, logs: &Arc<Logs>) {
-    // Without a check of our own every address is refused.
+/// Allows a guest to connect to permitted TCP addresses, and denies all other socket use.
+pub(crate) fn restrict_addresses(
+    wasi: &mut WasiCtxBuilder,
+    network: Option<&Arc<dyn Network>>,
+    logs: &Arc<Logs>,
+) {
+    // Without a custom check, every address is denied.
     let Some(network) = network else { return };
     let (network, logs) = (Arc::clone(network), Arc::clone(logs));
-    wasi.socket_addr_check(move |address, asked_for| {
-        let is_allowed = match asked_for {
+    wasi.socket_addr_check(move |address, usage| {
+        let is_allowed = match usage {
             SocketAddrUse::TcpConnect => network.may_connect(address),
-            // What the system does by itself before it connects.
+            // The implicit bind before a connect.
             SocketAddrUse::TcpBind => address.ip().is_unspecified() && address.port() == 0,
             _ => false,
         };
         if !is_allowed {
-            logs.host(format!(
-                "{asked_for:?} of {address} was denied: a workload may connect over TCP to what `uses.tcp` of its manifest names, and to no private address unless the node allows it"
+            logs.log_host_message(format!(
+                "{usage:?} to {address} was denied: a workload may connect only over TCP, only to the \
+                 hosts in `uses.tcp` of its manifest, and to private addresses only if the node allows it"
             ));
         }
         Box::pin(std::future::ready(is_allowed))
     });
 }
 
-/// The files that the sockets of one call take, until the call ends.
+/// The permits for the sockets of one call, held until the call ends.
 #[derive(Default)]
-pub(crate) struct SocketFiles(pub Vec<SocketPlace>);
+pub(crate) struct SocketPermits(pub Vec<SocketPlace>);
 
-/// The files that sockets may take.
-pub(crate) fn files() -> Arc<Semaphore> {
+/// Creates the semaphore that limits the total number of guest sockets.
+pub(crate) fn new_socket_semaphore() -> Arc<Semaphore> {
     Arc::new(Semaphore::new(limit::SOCKETS_MAX))
 }

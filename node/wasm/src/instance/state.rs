@@ -1,15 +1,15 @@
-//! What belongs to one instance: its budget, its deadline, and the host's side of WASI.
+//! Per-instance state: the memory budget, the deadline, and the host side of WASI.
 
 use super::files::InstanceFiles;
 use super::handover::Handover;
-use super::outbound::{Granted, Outbound};
+use super::outbound::{HttpGrant, Outbound};
 use super::quotas::{SwapBytes, Uploads};
 use super::shared::Shared;
-use super::sockets::{self, SocketFiles};
+use super::sockets::{self, SocketPermits};
 use crate::cpu::slice;
-use crate::error::{CallError, shortened};
+use crate::error::{CallError, truncate_text};
 use crate::limit;
-use crate::providers::{Opened, Providers};
+use crate::providers::{OpenedBackends, Providers};
 use crate::stdio::log::{GuestOutput, LogStream};
 use crate::stdio::output::Output;
 use crate::stdio::streams::Streams;
@@ -21,46 +21,46 @@ use wasmtime::{PoolConcurrencyLimitError, ResourceLimiter, Store, UpdateDeadline
 use wasmtime_wasi::{I32Exit, WasiCtx, WasiCtxView, WasiView};
 use wasmtime_wasi_http::{WasiHttpCtx, WasiHttpCtxView, WasiHttpView};
 
-/// Epoch steps that a guest runs before it yields: one to two milliseconds.
+/// Number of epoch ticks that a guest runs before it yields: one to two milliseconds.
 const SLICE_STEPS: u64 = 2;
 
-/// The store's data. A call pays for each byte of it.
+/// The data of a wasmtime store. It is created for every call, so it must stay small.
 pub(crate) struct State {
     service: Arc<Shared>,
     deadline: Instant,
-    budget: Budget,
+    budget: MemoryBudget,
     host: Option<Box<HostState>>,
 }
 
-/// The host's side of what a guest imports, made at its first use.
+/// Host-side state of a guest's imports, created on first use.
 #[derive(Default)]
 struct HostState {
     table: ResourceTable,
-    sockets: SocketFiles,
-    /// Made when it asks for its folders, where it has any.
+    sockets: SocketPermits,
+    /// Created when the guest first requests its directories, if it has any.
     files: Option<Box<InstanceFiles>>,
     swaps: SwapBytes,
-    opened: Opened,
-    /// Made with the first object that it writes.
+    opened: OpenedBackends,
+    /// Created when the guest writes its first object.
     uploads: Option<Arc<Uploads>>,
-    // Most calls of a custom interface never ask for WASI.
+    // Most calls of a custom interface never use WASI.
     wasi: Option<Box<WasiCtx>>,
-    /// What a program is given in the place of the service's log.
+    /// A program's standard streams, which replace the service's log.
     streams: Option<Box<Streams>>,
-    /// Its standard error, where it is a program.
-    program_errors: Option<Output>,
-    /// Of a call that is an HTTP request.
+    /// The standard error stream, if the guest is a program.
+    program_stderr: Option<Output>,
+    /// Set if the call handles an HTTP request.
     handover: Option<Handover>,
-    /// Of a call that handles a message: the message's id.
-    message: Option<String>,
-    /// For messages whose bodies the host reads.
-    message_turns: Option<Arc<Semaphore>>,
+    /// ID of the message, if the call handles one.
+    message_id: Option<String>,
+    /// Limits how many message bodies the host buffers concurrently.
+    message_permits: Option<Arc<Semaphore>>,
     http: Option<WasiHttpCtx>,
     outbound: Outbound,
 }
 
 impl HostState {
-    fn of(host: &mut Option<Box<HostState>>) -> &mut HostState {
+    fn get_or_init(host: &mut Option<Box<HostState>>) -> &mut HostState {
         host.get_or_insert_with(|| {
             let mut host = Box::<HostState>::default();
             host.table.set_max_capacity(limit::RESOURCES_MAX);
@@ -70,23 +70,23 @@ impl HostState {
 }
 
 impl State {
-    /// The instance is a program's run, and not a call.
-    pub(crate) fn run_as(&mut self, streams: Streams) {
+    /// Configures the instance to run as a program with the given streams.
+    pub(crate) fn set_program_streams(&mut self, streams: Streams) {
         let host = self.host();
-        host.program_errors = Some(streams.stderr.clone());
+        host.program_stderr = Some(streams.stderr.clone());
         host.streams = Some(Box::new(streams));
     }
 
-    pub(crate) fn program_errors(&self) -> Option<&Output> {
-        self.host.as_ref()?.program_errors.as_ref()
+    pub(crate) fn program_stderr(&self) -> Option<&Output> {
+        self.host.as_ref()?.program_stderr.as_ref()
     }
 
     pub(crate) fn outbound(&mut self) -> &mut Outbound {
         &mut self.host().outbound
     }
 
-    /// The instance answers an HTTP request, and hands its response over so.
-    pub(crate) fn hand_over(&mut self, handover: Handover) {
+    /// Configures the instance to handle an HTTP request whose response goes through `handover`.
+    pub(crate) fn set_handover(&mut self, handover: Handover) {
         self.host().handover = Some(handover);
     }
 
@@ -94,13 +94,13 @@ impl State {
         self.host.as_ref()?.handover.as_ref()
     }
 
-    /// The instance handles the message with this id.
-    pub(crate) fn handle_message(&mut self, id: String) {
-        self.host().message = Some(id);
+    /// Sets the ID of the message that the instance handles.
+    pub(crate) fn set_message_id(&mut self, id: String) {
+        self.host().message_id = Some(id);
     }
 
-    pub(crate) fn handled_message(&self) -> Option<&str> {
-        self.host.as_ref()?.message.as_deref()
+    pub(crate) fn current_message_id(&self) -> Option<&str> {
+        self.host.as_ref()?.message_id.as_deref()
     }
 
     pub(crate) fn service(&self) -> &Shared {
@@ -111,61 +111,61 @@ impl State {
         &self.service
     }
 
-    /// Its resources, and what it has of files.
+    /// Returns the instance's resource table and file state.
     pub(crate) fn files(&mut self) -> (&mut ResourceTable, &mut Option<Box<InstanceFiles>>) {
         let host = self.host();
         (&mut host.table, &mut host.files)
     }
 
-    pub(crate) fn socket_files(&mut self) -> &mut SocketFiles {
+    pub(crate) fn socket_permits(&mut self) -> &mut SocketPermits {
         &mut self.host().sockets
     }
 
-    pub(crate) fn providers(&mut self) -> (&mut Opened, &Providers) {
-        (&mut HostState::of(&mut self.host).opened, &self.service.providers)
+    pub(crate) fn providers(&mut self) -> (&mut OpenedBackends, &Providers) {
+        (&mut HostState::get_or_init(&mut self.host).opened, &self.service.providers)
     }
 
-    pub(crate) fn swaps(&mut self) -> &mut SwapBytes {
+    pub(crate) fn swap_bytes(&mut self) -> &mut SwapBytes {
         &mut self.host().swaps
     }
 
-    pub(crate) fn message_turns(&mut self) -> &mut Option<Arc<Semaphore>> {
-        &mut self.host().message_turns
+    pub(crate) fn message_permits(&mut self) -> &mut Option<Arc<Semaphore>> {
+        &mut self.host().message_permits
     }
 
     pub(crate) fn resources(&mut self) -> &mut ResourceTable {
         &mut self.host().table
     }
 
-    /// What the call has left of its time, or of the time until its response is due.
-    pub(crate) fn remaining(&self) -> Duration {
-        let due = self.handover().and_then(Handover::due);
+    /// Returns the time until the response is due or, if no response is pending, until the call's deadline.
+    pub(crate) fn remaining_time(&self) -> Duration {
+        let due = self.handover().and_then(Handover::response_deadline);
         due.unwrap_or(self.deadline).saturating_duration_since(Instant::now())
     }
 
     fn host(&mut self) -> &mut HostState {
-        HostState::of(&mut self.host)
+        HostState::get_or_init(&mut self.host)
     }
 
-    /// What its objects wait for that it writes.
+    /// Returns the state shared by the instance's object uploads.
     pub(crate) fn uploads(&mut self) -> &Arc<Uploads> {
         self.host().uploads.get_or_insert_default()
     }
 
-    /// What the call has left of its time, its response's body included.
-    pub(crate) fn remaining_in_all(&self) -> Duration {
+    /// Returns the time until the call's deadline, which includes the response body.
+    pub(crate) fn remaining_total_time(&self) -> Duration {
         self.deadline.saturating_duration_since(Instant::now())
     }
 }
 
-/// A store for one call, which yields after each slice.
-pub(crate) fn store(service: &Arc<Shared>, deadline: Instant) -> Store<State> {
-    let mut store = store_for_a_slice(service, deadline);
+/// Creates a store for one call, which yields after each time slice.
+pub(crate) fn new_store(service: &Arc<Shared>, deadline: Instant) -> Store<State> {
+    let mut store = new_single_slice_store(service, deadline);
     store.epoch_deadline_callback(|store| {
         if Instant::now() >= store.data().deadline {
             return Err(DeadlinePassed.into());
         }
-        Ok(if slice::ends_slice() {
+        Ok(if slice::should_yield() {
             UpdateDeadline::Yield(SLICE_STEPS)
         } else {
             UpdateDeadline::Continue(SLICE_STEPS)
@@ -174,10 +174,10 @@ pub(crate) fn store(service: &Arc<Shared>, deadline: Instant) -> Store<State> {
     store
 }
 
-/// A store for a call that may take one slice: then it is interrupted.
-pub(crate) fn store_for_a_slice(service: &Arc<Shared>, deadline: Instant) -> Store<State> {
+/// Creates a store for a call that is interrupted after one time slice.
+pub(crate) fn new_single_slice_store(service: &Arc<Shared>, deadline: Instant) -> Store<State> {
     let limit = usize::try_from(service.limits.memory_bytes).unwrap_or(usize::MAX);
-    let budget = Budget { limit, used: 0, denied: false };
+    let budget = MemoryBudget { limit, used: 0, denied: false };
     let state = State { service: Arc::clone(service), deadline, budget, host: None };
     let mut store = Store::new(service.engine(), state);
     store.limiter(|state| &mut state.budget);
@@ -189,18 +189,18 @@ pub(crate) fn store_for_a_slice(service: &Arc<Shared>, deadline: Instant) -> Sto
     store
 }
 
-/// The guest computed past its deadline.
+/// Error for a guest that ran past its deadline.
 #[derive(Debug, thiserror::Error)]
 #[error("deadline passed")]
 struct DeadlinePassed;
 
-/// The guest answered a request with this error code, and not with a response.
+/// The error code that a guest returned instead of a response.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub(crate) struct Refused(pub String);
 
-/// Says for the caller why a guest ended.
-pub(crate) fn classify(state: &State, error: &wasmtime::Error) -> CallError {
+/// Converts the error that terminated a guest into a `CallError` for the caller.
+pub(crate) fn classify_error(state: &State, error: &wasmtime::Error) -> CallError {
     if error.is::<DeadlinePassed>() {
         return CallError::DeadlineExceeded;
     }
@@ -214,22 +214,22 @@ pub(crate) fn classify(state: &State, error: &wasmtime::Error) -> CallError {
         return CallError::OutOfMemory { limit_bytes: state.service.limits.memory_bytes };
     }
     if let Some(I32Exit(status)) = error.downcast_ref() {
-        return CallError::Trapped(format!("it called exit with status {status}"));
+        return CallError::Trapped(format!("the guest called exit with status {status}"));
     }
-    // The cause first: the context is a backtrace of many lines.
+    // Put the cause first, because the context is a long backtrace.
     let (cause, context) = (error.root_cause().to_string(), error.to_string());
     let text = if cause == context { cause } else { format!("{cause}; {context}") };
-    CallError::Trapped(shortened(&text, limit::TRAP_TEXT_BYTES_MAX))
+    CallError::Trapped(truncate_text(&text, limit::TRAP_TEXT_BYTES_MAX))
 }
 
-/// Counts linear memory over all memories of the instance.
-struct Budget {
+/// Limits the total linear memory of an instance, across all of its memories.
+struct MemoryBudget {
     limit: usize,
     used: usize,
     denied: bool,
 }
 
-impl ResourceLimiter for Budget {
+impl ResourceLimiter for MemoryBudget {
     fn memory_growing(
         &mut self,
         current: usize,
@@ -257,7 +257,7 @@ impl ResourceLimiter for Budget {
 
 impl WasiView for State {
     fn ctx(&mut self) -> WasiCtxView<'_> {
-        let (service, host) = (&self.service, HostState::of(&mut self.host));
+        let (service, host) = (&self.service, HostState::get_or_init(&mut self.host));
         let ctx = host.wasi.get_or_insert_with(|| {
             let mut wasi = WasiCtx::builder();
             wasi.envs(&service.env);
@@ -272,10 +272,10 @@ impl WasiView for State {
                         .stderr(GuestOutput::new(LogStream::Stderr, &service.logs));
                 }
             }
-            // Sockets can be made; which addresses they reach is checked for each.
+            // Creating sockets is allowed; each address is checked separately.
             wasi.max_random_size(limit::RANDOM_BYTES_MAX).allow_tcp(true).allow_udp(true);
-            sockets::connect_only(&mut wasi, service.providers.network.as_ref(), &service.logs);
-            // The names were looked up before it is asked: see there.
+            sockets::restrict_addresses(&mut wasi, service.providers.network.as_ref(), &service.logs);
+            // wasmtime only sees names that are already resolved: see `sockets::lookup`.
             wasi.allow_ip_name_lookup(true);
             Box::new(wasi.build())
         });
@@ -296,24 +296,24 @@ impl WasiHttpView for State {
     }
 }
 
-/// How long an answer may take. Whoever asks needs time to hear that there is none; and where
-/// workloads ask one another in a circle, it ends by this.
-pub(crate) fn patience(state: &State) -> Duration {
-    state.remaining() * 3 / 4
+/// Returns the timeout for a guest's outgoing call: three quarters of its remaining time. This leaves the
+/// guest time to handle a timeout, and terminates cycles of calls between workloads.
+pub(crate) fn outbound_timeout(state: &State) -> Duration {
+    state.remaining_time() * 3 / 4
 }
 
 impl State {
-    /// Called before the guest is served by `wasi:http`.
+    /// Refreshes the HTTP client and timeout. Called before each `wasi:http` host function.
     pub(crate) fn prepare_outbound(&mut self) {
         if self.service().providers.http.is_none() {
             return;
         }
-        let left = patience(self);
+        let left = outbound_timeout(self);
         let service = self.service();
-        let granted = service.providers.http.clone().map(|client| Granted {
+        let granted = service.providers.http.clone().map(|client| HttpGrant {
             client,
             logs: Arc::clone(&service.logs),
-            left,
+            timeout_max: left,
         });
         self.outbound().granted = granted;
     }

@@ -9,45 +9,48 @@ use std::time::SystemTime;
 
 /// The containers of one workload.
 pub trait Containers: Send + Sync {
-    /// The container of this name; none if the manifest names none.
+    /// Opens the container called `name`. Returns `None` if the manifest does not declare it.
     fn open(&self, name: &str) -> Option<Arc<dyn Container>>;
 }
 
-/// Bytes of an object in pieces of any size. An error in words is the last item.
+/// A stream of an object's bytes, in chunks of any size. An error message ends the stream.
 pub type Chunks = BoxStream<'static, Result<Bytes, String>>;
 
-/// Names of objects. An error in words is the last item.
+/// A stream of object names. An error message ends the stream.
 pub type Names = BoxStream<'static, Result<String, String>>;
 
-/// Objects by their names. All of it is called and polled within a tokio runtime, by threads that must not be
-/// blocked. The caller bounds the time: it drops what takes too long, and that ends the operation.
+/// A collection of named objects.
+///
+/// All methods are called and polled within a tokio runtime, and must not block. The caller enforces timeouts
+/// by dropping the future, which cancels the operation.
 pub trait Container: Send + Sync {
-    /// Creates or replaces an object, once all chunks have come. If one is an error, or this is dropped, the object
-    /// stays as it was.
+    /// Creates or replaces an object once all chunks have arrived. If a chunk is an error or the future is
+    /// dropped, the object is left unchanged.
     fn put(&self, name: String, chunks: Chunks) -> Later<()>;
-    /// The bytes of an object in this range, as far as it has them; none if there is no such object.
+    /// Reads a byte range of an object, clamped to the object's size. Returns `None` if the object does not
+    /// exist.
     fn get(&self, name: String, range: Range<u64>) -> Later<Option<Object>>;
-    /// What is known of an object; none if there is no such object.
+    /// Returns an object's metadata, or `None` if the object does not exist.
     fn info(&self, name: String) -> Later<Option<ObjectInfo>>;
-    /// The names of all objects, in any order.
+    /// Lists the names of all objects, in any order.
     fn list(&self) -> Names;
-    /// Deletes objects. One that is not there is no error.
+    /// Deletes objects. Deleting an object that does not exist is not an error.
     fn delete(&self, names: Vec<String>) -> Later<()>;
 }
 
 /// An object that is being read.
 pub struct Object {
-    /// How many bytes come.
+    /// Number of bytes that `chunks` will yield.
     pub size_bytes: u64,
-    /// The bytes. They are those of one version of the object, or end with an error.
+    /// The object's bytes. The stream yields bytes of a single version of the object, or ends with an error.
     pub chunks: Chunks,
 }
 
-/// What is known of an object without reading it.
+/// An object's metadata.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ObjectInfo {
-    /// Its length.
+    /// Size of the object in bytes.
     pub size_bytes: u64,
-    /// When it was written.
+    /// Time at which the object was written.
     pub written: SystemTime,
 }

@@ -1,9 +1,9 @@
 //! The provider trait for configuration values.
 
-/// The values that a manifest gives a workload.
+/// The configuration values that a manifest provides to a workload.
 pub trait Config: Send + Sync {
-    /// One of them.
+    /// Returns the value of `key`, if it is set.
     fn get(&self, key: &str) -> Option<String>;
-    /// All of them.
+    /// Returns all keys and values.
     fn all(&self) -> Vec<(String, String)>;
 }

@@ -8,63 +8,67 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::RwLock;
 
-/// Keeps the data of one service.
+/// Storage for the private data of one replica of exclusive work.
 pub trait Data: Send + Sync {
-    /// The values of some keys.
+    /// Returns the values of `keys`.
     fn get(&self, keys: Vec<String>) -> Later<Vec<Option<Vec<u8>>>>;
-    /// Sets some keys, or deletes them, all or none.
+    /// Sets or deletes keys atomically.
     fn set(&self, changes: Vec<(String, Option<Vec<u8>>)>) -> Later<()>;
-    /// Adds to a number; the new one.
+    /// Adds `delta` to the number stored at `key`, and returns the new value.
     fn add(&self, key: String, delta: u64) -> Later<u64>;
-    /// All keys.
+    /// Returns all keys.
     fn keys(&self) -> Later<Vec<String>>;
 }
 
-/// Data that nobody else changes, so that comparing and swapping needs a lock of this instance alone.
-pub(crate) struct Exclusive {
+/// Adapts [`Data`] to the `Store` trait. There are no other writers, so compare-and-swap needs only a local
+/// lock.
+pub(crate) struct ExclusiveStore {
     data: Arc<dyn Data>,
-    /// Held alone for a swap, and together for all other changes.
-    swaps: Arc<RwLock<()>>,
+    /// Held exclusively for a compare-and-swap, and shared for all other writes.
+    swap_lock: Arc<RwLock<()>>,
 }
 
-impl Exclusive {
-    pub(crate) fn new(data: &Arc<dyn Data>, swaps: &Arc<RwLock<()>>) -> Self {
-        Self { data: Arc::clone(data), swaps: Arc::clone(swaps) }
+impl ExclusiveStore {
+    pub(crate) fn new(data: &Arc<dyn Data>, swap_lock: &Arc<RwLock<()>>) -> Self {
+        Self { data: Arc::clone(data), swap_lock: Arc::clone(swap_lock) }
     }
 }
 
-/// The voters have a time of their own, and the call ends at its deadline.
-impl Store for Exclusive {
+/// The timeout arguments are ignored: requests to the voters have their own timeout, and the call ends at its
+/// deadline.
+impl Store for ExclusiveStore {
     fn get(&self, keys: Vec<String>, _: Duration) -> Later<Vec<Option<Vec<u8>>>> {
         self.data.get(keys)
     }
 
     fn set(&self, changes: Vec<(String, Option<Vec<u8>>)>, _: Duration) -> Later<()> {
-        let (data, swaps) = (Arc::clone(&self.data), Arc::clone(&self.swaps));
+        let (data, swap_lock) = (Arc::clone(&self.data), Arc::clone(&self.swap_lock));
         async move {
-            let _together = swaps.read().await;
+            let _shared_guard = swap_lock.read().await;
             data.set(changes).await
         }
         .boxed()
     }
 
     fn add(&self, key: String, delta: i64, _: Duration) -> Later<i64> {
-        let (data, swaps) = (Arc::clone(&self.data), Arc::clone(&self.swaps));
+        let (data, swap_lock) = (Arc::clone(&self.data), Arc::clone(&self.swap_lock));
         async move {
-            let delta =
-                u64::try_from(delta).map_err(|_| "numbers of exclusive work only grow: use a swap")?;
-            let _together = swaps.read().await;
+            let delta = u64::try_from(delta).map_err(
+                |_| "negative increments are not supported for exclusive work; use compare-and-swap",
+            )?;
+            let _shared_guard = swap_lock.read().await;
             let sum = data.add(key, delta).await?;
-            i64::try_from(sum).map_err(|_| format!("the number is {sum}, which this interface cannot say"))
+            i64::try_from(sum)
+                .map_err(|_| format!("the result {sum} does not fit in a signed 64-bit integer"))
         }
         .boxed()
     }
 
-    fn swap(&self, key: String, was: Option<Vec<u8>>, value: Vec<u8>, _: Duration) -> Later<bool> {
-        let (data, swaps) = (Arc::clone(&self.data), Arc::clone(&self.swaps));
+    fn swap(&self, key: String, expected: Option<Vec<u8>>, value: Vec<u8>, _: Duration) -> Later<bool> {
+        let (data, swap_lock) = (Arc::clone(&self.data), Arc::clone(&self.swap_lock));
         async move {
-            let _alone = swaps.write().await;
-            if data.get(vec![key.clone()]).await?.pop().flatten() != was {
+            let _exclusive_guard = swap_lock.write().await;
+            if data.get(vec![key.clone()]).await?.pop().flatten() != expected {
                 return Ok(false);
             }
             data.set(vec![(key, Some(value))]).await?;
@@ -74,7 +78,7 @@ impl Store for Exclusive {
     }
 
     fn keys(&self, _: Option<u64>, _: Duration) -> Later<KeyPage> {
-        // All fit one answer.
+        // All keys fit in one page.
         let keys = self.data.keys();
         async move { Ok((keys.await?, None)) }.boxed()
     }

@@ -8,31 +8,31 @@ use tokio::sync::Semaphore;
 
 pub use wasmtime_wasi_http::{Error as HttpError, WasiBody as HttpBody};
 
-/// How long a request may wait, by what the guest says and what its call has left.
+/// Timeouts of an outgoing request: those that the guest specified, capped by the remaining time of its call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Timeouts {
-    /// For a connection.
+    /// Timeout for establishing a connection.
     pub connect: Duration,
-    /// For the beginning of the response, once it is connected.
+    /// Timeout for the first byte of the response, after connecting.
     pub first_byte: Duration,
-    /// Between two pieces of the response's body.
+    /// Timeout between two chunks of the response body.
     pub between_bytes: Duration,
 }
 
 impl Timeouts {
-    /// The same time for each.
+    /// Sets all timeouts to `within`.
     pub fn each(within: Duration) -> Self {
         Self { connect: within, first_byte: within, between_bytes: within }
     }
 }
 
-/// Why there is no response.
+/// The error of a failed outgoing request.
 #[derive(Debug)]
 pub struct HttpFailure {
-    /// What the guest is told.
+    /// The error code returned to the guest.
     pub code: HttpError,
-    /// What its log is told beside, where there is more to say.
+    /// Optional details for the workload's log.
     pub why: Option<String>,
 }
 
@@ -42,9 +42,10 @@ impl From<HttpError> for HttpFailure {
     }
 }
 
-/// Sends the HTTP requests of one workload. Dropping what it returns ends the request.
+/// Sends the HTTP requests of one workload. Dropping the returned future cancels the request.
 pub trait HttpClient: Send + Sync {
-    /// Sends a request whose URI names scheme and host. The response's body may still come.
+    /// Sends a request whose URI includes a scheme and host. The response body may still be streaming when
+    /// the future resolves.
     fn send(
         &self,
         request: Request<HttpBody>,
@@ -52,8 +53,8 @@ pub trait HttpClient: Send + Sync {
     ) -> BoxFuture<'static, Result<Response<HttpBody>, HttpFailure>>;
 }
 
-/// An extension of a request that identifies the sending instance. Its one permit is the instance's right to a
-/// connection that other instances cannot use up.
+/// A request extension that identifies the sending instance. Its single permit reserves a connection for the
+/// instance, which other instances cannot take.
 #[derive(Debug, Clone)]
 pub struct Caller(pub Arc<Semaphore>);
 

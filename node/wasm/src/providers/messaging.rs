@@ -3,66 +3,66 @@
 use futures::future::BoxFuture;
 use std::time::Duration;
 
-/// A message, as a component publishes it or gets it.
+/// A message that a component publishes or receives.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Message {
-    /// What it is about, or the `reply_to` of the message that it answers.
+    /// The topic. For a reply, this is the `reply_to` of the request.
     pub topic: String,
-    /// What it says.
+    /// The payload.
     pub body: Vec<u8>,
-    /// Where an answer goes, if one is wanted.
+    /// The topic for replies, if a reply is expected.
     pub reply_to: Option<String>,
 }
 
-/// Which messages go first where a link cannot carry all.
+/// The priority of a message when a link cannot carry all messages.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Urgency {
-    /// After all others.
+    /// Lowest priority.
     Bulk,
-    /// In between.
+    /// Default priority.
     #[default]
     Normal,
-    /// Before all others.
+    /// Highest priority.
     Expedited,
 }
 
-/// Why a message was not published, or a question not answered. The words are for people.
+/// An error from publishing a message or sending a request. The strings are human-readable descriptions.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum MessagingError {
-    /// What was given is no topic.
+    /// The topic name is invalid.
     #[error("{0}")]
     Topic(String),
-    /// The component may not publish to it.
+    /// The component is not allowed to publish to the topic.
     #[error("{0}")]
     Denied(String),
     /// The body is longer than [`Messaging::body_bytes_max`].
     #[error("{0}")]
     TooLong(String),
-    /// Too many messages wait already.
+    /// Too many messages are already queued.
     #[error("{0}")]
     Full(String),
-    /// The question was published, and nobody answered it in time.
-    #[error("nobody answered within {} ms", .0.as_millis())]
+    /// The request was published, but no reply arrived in time.
+    #[error("no reply within {} ms", .0.as_millis())]
     Timeout(Duration),
-    /// The host cannot take it now.
+    /// The host cannot accept the message at the moment.
     #[error("{0}")]
     Unavailable(String),
 }
 
-/// Carries the messages of one service. Dropping what it returns ends the waiting.
+/// The message transport of one service. Dropping a returned future stops waiting for its result.
 pub trait Messaging: Send + Sync {
-    /// The longest body that it takes.
+    /// Returns the maximum size of a message body.
     fn body_bytes_max(&self) -> usize;
-    /// Publishes a message, which is dropped when it has waited for `lifetime`. Its id, once it is
-    /// durable.
+    /// Publishes a message, which expires if it is undelivered after `lifetime`. Returns the message's ID
+    /// once the message is durable.
     fn publish(
         &self,
         message: Message,
         urgency: Urgency,
         lifetime: Option<Duration>,
     ) -> BoxFuture<'static, std::result::Result<String, MessagingError>>;
-    /// Publishes a question, and waits for its answer.
+    /// Publishes a request and waits for its reply.
     fn request(
         &self,
         topic: String,

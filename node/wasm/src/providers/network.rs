@@ -4,32 +4,33 @@ use futures::future::BoxFuture;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-/// Where one workload may connect over TCP.
+/// The policy and name resolver for one workload's outgoing TCP connections.
 pub trait Network: Send + Sync {
-    /// The addresses of a host, as far as it may connect to them.
+    /// Resolves `host` to the addresses that the workload may connect to.
     fn look_up(
         &self,
         host: String,
         within: Duration,
     ) -> BoxFuture<'static, std::result::Result<Vec<IpAddr>, LookupError>>;
-    /// Whether it may connect there: a host that it may reach was found at this address, or the address
-    /// is named itself.
+    /// Returns whether the workload may connect to `address`: either a permitted host resolved to it, or the
+    /// address itself is permitted.
     fn may_connect(&self, address: SocketAddr) -> bool;
-    /// Leave to make one socket, which takes an open file; none where there are enough.
+    /// Acquires a permit for one socket, which uses a file descriptor. Returns `None` if the limit is
+    /// reached.
     fn socket(&self) -> Option<SocketPlace>;
 }
 
-/// What is held for as long as a socket may be open.
+/// A permit that is held for as long as a socket may be open.
 pub type SocketPlace = Box<dyn Send + Sync>;
 
-/// Why a name has no address.
+/// An error from resolving a host name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum LookupError {
-    /// The workload may not reach it.
+    /// The workload is not allowed to reach the host.
     Denied,
-    /// There is none.
+    /// The name has no address.
     Unknown,
-    /// Nobody could tell in time.
+    /// The resolver did not respond in time.
     Unavailable,
 }

@@ -1,11 +1,11 @@
-//! Calls of exported functions: a fresh instance, one function, and it is gone.
+//! Calls to exported functions. Each call runs in a fresh instance, which is dropped afterwards.
 
 use super::{Service, direct_call};
 use crate::codec::{self, CodecError, Reader, put_length};
-use crate::component::exports::{Function, FunctionId, Shape};
+use crate::component::exports::{Function, FunctionId, SignatureKind};
 use crate::component::wave;
 use crate::error::CallError;
-use crate::instance::admission::{Outstanding, Turn};
+use crate::instance::admission::{InstancePermit, OutstandingCall};
 use crate::instance::run;
 use crate::instance::shared::Shared;
 use crate::instance::state::{self, State};
@@ -16,7 +16,7 @@ use wasmtime::Store;
 use wasmtime::component::{ComponentNamedList, Instance, Lift, Lower, Val};
 
 impl Service {
-    /// Calls a function by name, with arguments and results in WAVE: `"world", 7`.
+    /// Calls a function by name. Arguments and results use WAVE syntax, for example `"world", 7`.
     pub async fn call(
         &self,
         function: &str,
@@ -24,27 +24,28 @@ impl Service {
         deadline: Duration,
     ) -> Result<String, CallError> {
         let id = self.resolve(function)?;
-        let (_, found) = self.shared.table.get(id)?;
-        let values = wave::arguments(wave_args, &found.params)?;
+        let (_, found) = self.shared.export_table.get(id)?;
+        let values = wave::parse_arguments(wave_args, &found.params)?;
         match self.invoke(id, Arguments::Values(values), deadline).await? {
-            Answer::Values(values) => wave::results(&values),
-            Answer::Encoded(_) => Err(CallError::Host("a typed answer to an untyped call".into())),
+            CallOutput::Values(values) => wave::format_results(&values),
+            CallOutput::Encoded(_) => Err(CallError::Host("an untyped call returned a typed result".into())),
         }
     }
 
-    /// Calls a resolved function with encoded parameters ([`codec`]).
+    /// Calls a resolved function with encoded parameters (see [`codec`]), and returns the encoded results.
     pub async fn call_encoded(
         &self,
         function: FunctionId,
         params: &[u8],
         deadline: Duration,
     ) -> Result<Vec<u8>, CallError> {
-        let (info, found) = self.shared.table.get(function)?;
-        let arguments = Arguments::decode(found, params)
-            .map_err(|e| CallError::BadArguments(format!("the encoded arguments do not fit {info}: {e}")))?;
+        let (info, found) = self.shared.export_table.get(function)?;
+        let arguments = Arguments::decode(found, params).map_err(|e| {
+            CallError::BadArguments(format!("the encoded arguments do not match {info}: {e}"))
+        })?;
         match self.invoke(function, arguments, deadline).await? {
-            Answer::Encoded(bytes) => Ok(bytes),
-            Answer::Values(values) => {
+            CallOutput::Encoded(bytes) => Ok(bytes),
+            CallOutput::Values(values) => {
                 let mut bytes = Vec::new();
                 for (value, ty) in values.iter().zip(&found.results) {
                     codec::encode(value, ty, &mut bytes)
@@ -59,89 +60,89 @@ impl Service {
         &self,
         function: FunctionId,
         arguments: Arguments<'_>,
-        within: Duration,
-    ) -> Result<Answer, CallError> {
+        timeout: Duration,
+    ) -> Result<CallOutput, CallError> {
         let shared = &self.shared;
-        let deadline = shared.deadline(within);
-        let turn = Outstanding::new(shared)?.turn(deadline).await?;
-        let begins_here = shared.patience.begins_here();
-        let at_once = begins_here && shared.imports_nothing;
-        if at_once && let Some(answer) = direct_call::call(shared, function, &arguments, deadline) {
-            return answer.inspect_err(|error| shared.note(error));
+        let deadline = shared.deadline(timeout);
+        let permit = OutstandingCall::new(shared)?.acquire_permit(deadline).await?;
+        let starts_inline = shared.dispatch_policy.should_start_inline();
+        let use_fast_path = starts_inline && shared.imports_nothing;
+        if use_fast_path && let Some(result) = direct_call::call(shared, function, &arguments, deadline) {
+            return result.inspect_err(|error| shared.log_failure(error));
         }
         let arguments = arguments.into_owned();
-        let guest = Box::pin(guest(Arc::clone(shared), turn, function, arguments, deadline));
-        // One that was tried at once had its slice here.
-        let ended = if begins_here && !at_once {
-            run::from_here(shared, deadline, guest).await
+        let guest = Box::pin(run_guest(Arc::clone(shared), permit, function, arguments, deadline));
+        // A call that tried the fast path has already used its time slice on this thread.
+        let ended = if starts_inline && !use_fast_path {
+            run::start_inline(shared, deadline, guest).await
         } else {
-            run::on_pool(shared, deadline, guest).await
+            run::run_on_pool(shared, deadline, guest).await
         };
-        let answer = ended.unwrap_or_else(|_| Err(shared.why_dropped()));
-        answer.inspect_err(|error| shared.note(error))
+        let result = ended.unwrap_or_else(|_| Err(shared.abort_error()));
+        result.inspect_err(|error| shared.log_failure(error))
     }
 }
 
-/// The life of one instance. The turn is the first to be made and so the last to go.
-async fn guest(
+/// Runs one call in a fresh instance. The permit is bound first, so it is dropped after the store.
+async fn run_guest(
     shared: Arc<Shared>,
-    turn: Turn,
+    permit: InstancePermit,
     function: FunctionId,
     arguments: Arguments<'static>,
     deadline: Instant,
-) -> Result<Answer, CallError> {
-    let _turn = turn;
-    let (_, function) = shared.table.get(function)?;
-    let mut store = state::store(&shared, deadline);
-    let answered = enter(&shared, &mut store, function, arguments).await;
-    answered.map_err(|error| state::classify(store.data(), &error))
+) -> Result<CallOutput, CallError> {
+    let _permit = permit;
+    let (_, function) = shared.export_table.get(function)?;
+    let mut store = state::new_store(&shared, deadline);
+    let result = instantiate_and_call(&shared, &mut store, function, arguments).await;
+    result.map_err(|error| state::classify_error(store.data(), &error))
 }
 
-async fn enter(
+async fn instantiate_and_call(
     shared: &Shared,
     store: &mut Store<State>,
     function: &Function,
     arguments: Arguments<'static>,
-) -> wasmtime::Result<Answer> {
+) -> wasmtime::Result<CallOutput> {
     let instance = shared.pre.instantiate_async(&mut *store).await?;
-    let typed = match (arguments, function.shape) {
-        (Arguments::String(v), Shape::StringToString) => {
-            typed::<_, String>(store, instance, function, v.into_owned()).await?
+    let typed = match (arguments, function.signature_kind) {
+        (Arguments::String(v), SignatureKind::StringToString) => {
+            call_typed::<_, String>(store, instance, function, v.into_owned()).await?
         }
-        (Arguments::String(v), Shape::StringToBytes) => {
-            typed::<_, Vec<u8>>(store, instance, function, v.into_owned()).await?
+        (Arguments::String(v), SignatureKind::StringToBytes) => {
+            call_typed::<_, Vec<u8>>(store, instance, function, v.into_owned()).await?
         }
-        (Arguments::String(v), Shape::StringToStringOrError) => {
-            typed::<_, Result<String, String>>(store, instance, function, v.into_owned()).await?
+        (Arguments::String(v), SignatureKind::StringToStringOrError) => {
+            call_typed::<_, Result<String, String>>(store, instance, function, v.into_owned()).await?
         }
-        (Arguments::Bytes(v), Shape::BytesToBytes) => {
-            typed::<_, Vec<u8>>(store, instance, function, v.into_owned()).await?
+        (Arguments::Bytes(v), SignatureKind::BytesToBytes) => {
+            call_typed::<_, Vec<u8>>(store, instance, function, v.into_owned()).await?
         }
-        (Arguments::Bytes(v), Shape::BytesToString) => {
-            typed::<_, String>(store, instance, function, v.into_owned()).await?
+        (Arguments::Bytes(v), SignatureKind::BytesToString) => {
+            call_typed::<_, String>(store, instance, function, v.into_owned()).await?
         }
-        (Arguments::Bytes(v), Shape::BytesToBytesOrError) => {
-            typed::<_, Result<Vec<u8>, String>>(store, instance, function, v.into_owned()).await?
+        (Arguments::Bytes(v), SignatureKind::BytesToBytesOrError) => {
+            call_typed::<_, Result<Vec<u8>, String>>(store, instance, function, v.into_owned()).await?
         }
-        (Arguments::Values(values), _) => return untyped(store, instance, function, &values).await,
-        _ => return Err(wasmtime::Error::msg("arguments and function do not belong together")),
+        (Arguments::Values(values), _) => return call_untyped(store, instance, function, &values).await,
+        _ => return Err(wasmtime::Error::msg("the arguments do not match the function's signature")),
     };
-    Ok(Answer::Encoded(typed))
+    Ok(CallOutput::Encoded(typed))
 }
 
-async fn untyped(
+async fn call_untyped(
     store: &mut Store<State>,
     instance: Instance,
     function: &Function,
     arguments: &[Val],
-) -> wasmtime::Result<Answer> {
-    let entry = instance.get_func(&mut *store, function.index).ok_or_else(gone)?;
+) -> wasmtime::Result<CallOutput> {
+    let entry = instance.get_func(&mut *store, function.index).ok_or_else(missing_export_error)?;
     let mut results = vec![Val::Bool(false); function.results.len()];
     entry.call_async(&mut *store, arguments, &mut results).await?;
-    Ok(Answer::Values(results))
+    Ok(CallOutput::Values(results))
 }
 
-async fn typed<P, R>(
+async fn call_typed<P, R>(
     store: &mut Store<State>,
     instance: Instance,
     function: &Function,
@@ -150,26 +151,26 @@ async fn typed<P, R>(
 where
     (P,): ComponentNamedList + Lower + Send + Sync,
     (R,): ComponentNamedList + Lift + Send + Sync + 'static,
-    R: Encoded,
+    R: EncodeResult,
 {
     let entry = instance.get_typed_func::<(P,), (R,)>(&mut *store, function.index)?;
     let (result,) = entry.call_async(&mut *store, (argument,)).await?;
-    Ok(result.encoded())
+    Ok(result.to_encoded_bytes())
 }
 
-pub(crate) fn gone() -> wasmtime::Error {
+pub(crate) fn missing_export_error() -> wasmtime::Error {
     wasmtime::Error::msg("the function is not among the instance's exports")
 }
 
-/// What goes into a function.
+/// The arguments of a function call.
 pub(crate) enum Arguments<'a> {
     String(Cow<'a, str>),
     Bytes(Cow<'a, [u8]>),
     Values(Vec<Val>),
 }
 
-/// What comes out.
-pub(crate) enum Answer {
+/// The results of a function call.
+pub(crate) enum CallOutput {
     Encoded(Vec<u8>),
     Values(Vec<Val>),
 }
@@ -185,14 +186,14 @@ impl<'a> Arguments<'a> {
 
     fn decode(function: &Function, params: &'a [u8]) -> Result<Self, CodecError> {
         let mut reader = Reader::new(params);
-        let arguments = match function.shape {
-            Shape::StringToString | Shape::StringToBytes | Shape::StringToStringOrError => {
-                Arguments::String(reader.string()?.into())
-            }
-            Shape::BytesToBytes | Shape::BytesToString | Shape::BytesToBytesOrError => {
-                Arguments::Bytes(reader.lengthy()?.into())
-            }
-            Shape::Other => {
+        let arguments = match function.signature_kind {
+            SignatureKind::StringToString
+            | SignatureKind::StringToBytes
+            | SignatureKind::StringToStringOrError => Arguments::String(reader.string()?.into()),
+            SignatureKind::BytesToBytes
+            | SignatureKind::BytesToString
+            | SignatureKind::BytesToBytesOrError => Arguments::Bytes(reader.length_prefixed_bytes()?.into()),
+            SignatureKind::Other => {
                 return codec::decode_params(params, &function.params).map(Arguments::Values);
             }
         };
@@ -201,55 +202,55 @@ impl<'a> Arguments<'a> {
     }
 }
 
-/// A typed result in the encoding of its type.
-pub(crate) trait Encoded {
-    fn encoded(&self) -> Vec<u8> {
-        let mut bytes = Vec::with_capacity(self.room());
-        self.put(&mut bytes);
+/// A typed result that can be written in the binary value encoding.
+pub(crate) trait EncodeResult {
+    fn to_encoded_bytes(&self) -> Vec<u8> {
+        let mut bytes = Vec::with_capacity(self.encoded_len_max());
+        self.encode_into(&mut bytes);
         bytes
     }
 
-    fn put(&self, out: &mut Vec<u8>);
+    fn encode_into(&self, out: &mut Vec<u8>);
 
-    /// The most bytes that it takes.
-    fn room(&self) -> usize;
+    /// Returns an upper bound on the encoded size in bytes.
+    fn encoded_len_max(&self) -> usize;
 }
 
-/// The most bytes that a length takes.
+/// Maximum size of a LEB128-encoded length.
 const LENGTH_BYTES_MAX: usize = 5;
 
-impl Encoded for String {
-    fn put(&self, out: &mut Vec<u8>) {
+impl EncodeResult for String {
+    fn encode_into(&self, out: &mut Vec<u8>) {
         put_length(self.len(), out);
         out.extend_from_slice(self.as_bytes());
     }
 
-    fn room(&self) -> usize {
+    fn encoded_len_max(&self) -> usize {
         LENGTH_BYTES_MAX + self.len()
     }
 }
 
-impl Encoded for Vec<u8> {
-    fn put(&self, out: &mut Vec<u8>) {
+impl EncodeResult for Vec<u8> {
+    fn encode_into(&self, out: &mut Vec<u8>) {
         put_length(self.len(), out);
         out.extend_from_slice(self);
     }
 
-    fn room(&self) -> usize {
+    fn encoded_len_max(&self) -> usize {
         LENGTH_BYTES_MAX + self.len()
     }
 }
 
-impl<O: Encoded, E: Encoded> Encoded for Result<O, E> {
-    fn put(&self, out: &mut Vec<u8>) {
+impl<O: EncodeResult, E: EncodeResult> EncodeResult for Result<O, E> {
+    fn encode_into(&self, out: &mut Vec<u8>) {
         out.push(u8::from(self.is_err()));
         match self {
-            Ok(ok) => ok.put(out),
-            Err(err) => err.put(out),
+            Ok(ok) => ok.encode_into(out),
+            Err(err) => err.encode_into(out),
         }
     }
 
-    fn room(&self) -> usize {
-        1 + self.as_ref().map_or_else(Encoded::room, Encoded::room)
+    fn encoded_len_max(&self) -> usize {
+        1 + self.as_ref().map_or_else(EncodeResult::encoded_len_max, EncodeResult::encoded_len_max)
     }
 }

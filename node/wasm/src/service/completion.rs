@@ -1,4 +1,4 @@
-//! How the instance behind a response ended, for whoever still reads what it wrote.
+//! Records how the instance that produced an HTTP response terminated, for the reader of the response body.
 
 use crate::error::CallError;
 use crate::instance::shared::Shared;
@@ -9,17 +9,17 @@ use wasmtime::component::ResourceTable;
 use wasmtime_wasi::I32Exit;
 use wasmtime_wasi_http::p2::body::HyperOutgoingBody;
 
-/// Shared by an instance and the reader of its response.
-pub(crate) struct Ending {
+/// Termination state shared between an instance and the reader of its response.
+pub(crate) struct Termination {
     service: Arc<Shared>,
     failure: OnceLock<CallError>,
-    /// The guest's ends of its streams, where it ended badly.
+    /// The guest's ends of its streams, kept open if the instance terminated abnormally.
     streams: Mutex<Option<ResourceTable>>,
-    /// The reading end of a response that is whole, for as long as its guest goes on.
+    /// The read end of a complete response body, kept alive while the guest continues to run.
     reader: Mutex<Option<HyperOutgoingBody>>,
 }
 
-impl Ending {
+impl Termination {
     pub(crate) fn new(service: &Arc<Shared>) -> Self {
         Self {
             service: Arc::clone(service),
@@ -29,19 +29,20 @@ impl Ending {
         }
     }
 
-    /// Keeps the first reason, and tells the service's log.
-    pub(crate) fn failed(&self, why: CallError) {
-        if self.failure.set(why.clone()).is_ok() {
-            self.service.note(&why);
+    /// Records a failure and writes it to the service's log. Only the first failure is kept.
+    pub(crate) fn record_failure(&self, error: CallError) {
+        if self.failure.set(error.clone()).is_ok() {
+            self.service.log_failure(&error);
         }
     }
 
-    /// Why the guest failed; in these words where it has no reason of its own.
-    pub(crate) fn failure(&self, otherwise: &str) -> CallError {
+    /// Returns the recorded failure. If there is none, records and returns a trap with the message
+    /// `fallback`.
+    pub(crate) fn failure_or(&self, fallback: &str) -> CallError {
         if self.failure.get().is_none() {
-            self.failed(CallError::Trapped(otherwise.to_owned()));
+            self.record_failure(CallError::Trapped(fallback.to_owned()));
         }
-        self.failure.get().cloned().unwrap_or_else(|| CallError::Trapped(otherwise.to_owned()))
+        self.failure.get().cloned().unwrap_or_else(|| CallError::Trapped(fallback.to_owned()))
     }
 
     pub(crate) fn keep_reader(&self, reader: Option<HyperOutgoingBody>) {
@@ -49,36 +50,37 @@ impl Ending {
     }
 }
 
-/// A guest's instance. Dropped before it ended well, it leaves its streams open: the end of a
-/// body that goes with its store cannot be told from one that was finished.
+/// A guest instance that keeps its streams open if it is dropped before finishing successfully. Otherwise, a
+/// body cut off by dropping the store would be indistinguishable from a complete one.
 pub(crate) struct Instance {
     pub(crate) store: Store<State>,
-    ending: Arc<Ending>,
-    ended_well: bool,
+    termination: Arc<Termination>,
+    succeeded: bool,
 }
 
 impl Instance {
-    pub(crate) fn new(store: Store<State>, ending: Arc<Ending>) -> Self {
-        Self { store, ending, ended_well: false }
+    pub(crate) fn new(store: Store<State>, termination: Arc<Termination>) -> Self {
+        Self { store, termination, succeeded: false }
     }
 
-    /// Its call is over. One that answered may also end by a successful exit.
-    pub(crate) fn ended(mut self, result: wasmtime::Result<()>, answered: bool) {
+    /// Records the result of the instance's call. If the guest has responded, exiting with status 0 also
+    /// counts as success.
+    pub(crate) fn finish(mut self, result: wasmtime::Result<()>, has_responded: bool) {
         match result {
-            Ok(()) => self.ended_well = true,
-            Err(error) if answered && matches!(error.downcast_ref(), Some(I32Exit(0))) => {
-                self.ended_well = true;
+            Ok(()) => self.succeeded = true,
+            Err(error) if has_responded && matches!(error.downcast_ref(), Some(I32Exit(0))) => {
+                self.succeeded = true;
             }
-            Err(error) => self.ending.failed(state::classify(self.store.data(), &error)),
+            Err(error) => self.termination.record_failure(state::classify_error(self.store.data(), &error)),
         }
     }
 }
 
 impl Drop for Instance {
     fn drop(&mut self) {
-        if !self.ended_well {
+        if !self.succeeded {
             let streams = std::mem::take(self.store.data_mut().resources());
-            *self.ending.streams.lock().unwrap_or_else(PoisonError::into_inner) = Some(streams);
+            *self.termination.streams.lock().unwrap_or_else(PoisonError::into_inner) = Some(streams);
         }
     }
 }

@@ -1,12 +1,12 @@
-//! The quick way to call a component that imports nothing.
+//! Fast path for calling a component that has no imports.
 //!
-//! Such a component can have no effect, so a call of it may be thrown away and made
-//! again. It first runs right here, synchronously and without a stack of its own, for
-//! one slice; a call that needs longer starts anew on the fair pool, where it can be
-//! suspended. Most calls end within their slice and save a fiber and two switches.
+//! Such a component has no side effects, so a call can be discarded and repeated. The call first runs
+//! synchronously on the current thread, without its own stack, for one time slice. If it needs longer, it
+//! restarts on the fair pool, where it can be suspended. Most calls finish within the slice, which saves a
+//! fiber and two context switches.
 
-use super::call::{Answer, Arguments, Encoded, gone};
-use crate::component::exports::{Function, FunctionId, Shape};
+use super::call::{Arguments, CallOutput, EncodeResult, missing_export_error};
+use crate::component::exports::{Function, FunctionId, SignatureKind};
 use crate::error::CallError;
 use crate::instance::shared::Shared;
 use crate::instance::state::{self, State};
@@ -15,59 +15,67 @@ use std::time::Instant;
 use wasmtime::component::{ComponentNamedList, Instance, Lift, Lower, Val};
 use wasmtime::{Store, Trap};
 
-/// Makes the call for at most a slice; nothing if that was not enough.
+/// Runs a call for at most one time slice. Returns `None` if the call needs longer and must be restarted.
 pub(crate) fn call(
     shared: &Arc<Shared>,
     id: FunctionId,
     arguments: &Arguments<'_>,
     deadline: Instant,
-) -> Option<Result<Answer, CallError>> {
-    let function = match shared.table.get(id) {
+) -> Option<Result<CallOutput, CallError>> {
+    let function = match shared.export_table.get(id) {
         Ok((_, function)) => function,
         Err(error) => return Some(Err(error)),
     };
-    let mut store = state::store_for_a_slice(shared, deadline);
-    let error = match enter(shared, &mut store, function, arguments) {
-        Ok(answer) => return Some(Ok(answer)),
+    let mut store = state::new_single_slice_store(shared, deadline);
+    let error = match instantiate_and_call(shared, &mut store, function, arguments) {
+        Ok(output) => return Some(Ok(output)),
         Err(error) => error,
     };
     if error.downcast_ref() != Some(&Trap::Interrupt) {
-        return Some(Err(state::classify(store.data(), &error)));
+        return Some(Err(state::classify_error(store.data(), &error)));
     }
-    shared.patience.slice_used_up();
+    shared.dispatch_policy.record_slice_overrun();
     (Instant::now() >= deadline).then_some(Err(CallError::DeadlineExceeded))
 }
 
-fn enter(
+fn instantiate_and_call(
     shared: &Shared,
     store: &mut Store<State>,
     function: &Function,
     arguments: &Arguments<'_>,
-) -> wasmtime::Result<Answer> {
+) -> wasmtime::Result<CallOutput> {
     let instance = shared.pre.instantiate(&mut *store)?;
-    let typed = match (arguments, function.shape) {
-        (Arguments::String(v), Shape::StringToString) => typed::<_, String>(store, instance, function, &**v)?,
-        (Arguments::String(v), Shape::StringToBytes) => typed::<_, Vec<u8>>(store, instance, function, &**v)?,
-        (Arguments::String(v), Shape::StringToStringOrError) => {
-            typed::<_, Result<String, String>>(store, instance, function, &**v)?
+    let typed = match (arguments, function.signature_kind) {
+        (Arguments::String(v), SignatureKind::StringToString) => {
+            call_typed::<_, String>(store, instance, function, &**v)?
         }
-        (Arguments::Bytes(v), Shape::BytesToBytes) => typed::<_, Vec<u8>>(store, instance, function, &**v)?,
-        (Arguments::Bytes(v), Shape::BytesToString) => typed::<_, String>(store, instance, function, &**v)?,
-        (Arguments::Bytes(v), Shape::BytesToBytesOrError) => {
-            typed::<_, Result<Vec<u8>, String>>(store, instance, function, &**v)?
+        (Arguments::String(v), SignatureKind::StringToBytes) => {
+            call_typed::<_, Vec<u8>>(store, instance, function, &**v)?
+        }
+        (Arguments::String(v), SignatureKind::StringToStringOrError) => {
+            call_typed::<_, Result<String, String>>(store, instance, function, &**v)?
+        }
+        (Arguments::Bytes(v), SignatureKind::BytesToBytes) => {
+            call_typed::<_, Vec<u8>>(store, instance, function, &**v)?
+        }
+        (Arguments::Bytes(v), SignatureKind::BytesToString) => {
+            call_typed::<_, String>(store, instance, function, &**v)?
+        }
+        (Arguments::Bytes(v), SignatureKind::BytesToBytesOrError) => {
+            call_typed::<_, Result<Vec<u8>, String>>(store, instance, function, &**v)?
         }
         (Arguments::Values(values), _) => {
-            let entry = instance.get_func(&mut *store, function.index).ok_or_else(gone)?;
+            let entry = instance.get_func(&mut *store, function.index).ok_or_else(missing_export_error)?;
             let mut results = vec![Val::Bool(false); function.results.len()];
             entry.call(&mut *store, values, &mut results)?;
-            return Ok(Answer::Values(results));
+            return Ok(CallOutput::Values(results));
         }
-        _ => return Err(wasmtime::Error::msg("arguments and function do not belong together")),
+        _ => return Err(wasmtime::Error::msg("the arguments do not match the function's signature")),
     };
-    Ok(Answer::Encoded(typed))
+    Ok(CallOutput::Encoded(typed))
 }
 
-fn typed<P, R>(
+fn call_typed<P, R>(
     store: &mut Store<State>,
     instance: Instance,
     function: &Function,
@@ -76,9 +84,9 @@ fn typed<P, R>(
 where
     (P,): ComponentNamedList + Lower,
     (R,): ComponentNamedList + Lift,
-    R: Encoded,
+    R: EncodeResult,
 {
     let entry = instance.get_typed_func::<(P,), (R,)>(&mut *store, function.index)?;
     let (result,) = entry.call(&mut *store, (argument,))?;
-    Ok(result.encoded())
+    Ok(result.to_encoded_bytes())
 }

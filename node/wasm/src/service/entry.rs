@@ -1,7 +1,6 @@
-//! Where a node enters a component, in the version of WASI that it was built for: its handler of
-//! HTTP requests and its program.
+//! A component's entry points for each WASI version: the HTTP handler and the command.
 
-use crate::component::exports::{Table, Wasi};
+use crate::component::exports::{ExportTable, WasiVersion};
 use crate::instance::state::State;
 use wasmtime::component::InstancePre;
 use wasmtime::{Result, Store};
@@ -9,40 +8,40 @@ use wasmtime_wasi::{p2, p3};
 use wasmtime_wasi_http::p2::bindings::ProxyPre;
 use wasmtime_wasi_http::p3::bindings::ServicePre;
 
-/// A component that answers HTTP requests.
+/// The entry point of a component that handles HTTP requests.
 #[derive(Clone)]
 pub(crate) enum Handler {
-    /// By `wasi:http/incoming-handler@0.2`.
+    /// The component exports `wasi:http/incoming-handler@0.2`.
     P2(ProxyPre<State>),
-    /// By `wasi:http/handler@0.3`.
+    /// The component exports `wasi:http/handler@0.3`.
     P3(ServicePre<State>),
 }
 
-/// A component that runs to its end.
+/// The entry point of a component that runs to completion.
 #[derive(Clone)]
 pub(crate) enum Command {
-    /// By `wasi:cli/run@0.2`.
+    /// The component exports `wasi:cli/run@0.2`.
     P2(p2::bindings::CommandPre<State>),
-    /// By `wasi:cli/run@0.3`.
+    /// The component exports `wasi:cli/run@0.3`.
     P3(p3::bindings::CommandPre<State>),
 }
 
 impl Handler {
-    pub(crate) fn of(pre: &InstancePre<State>, table: &Table) -> Result<Option<Self>> {
+    pub(crate) fn from_exports(pre: &InstancePre<State>, table: &ExportTable) -> Result<Option<Self>> {
         Ok(Some(match table.http {
             None => return Ok(None),
-            Some(Wasi::P2) => Self::P2(ProxyPre::new(pre.clone())?),
-            Some(Wasi::P3) => Self::P3(ServicePre::new(pre.clone())?),
+            Some(WasiVersion::P2) => Self::P2(ProxyPre::new(pre.clone())?),
+            Some(WasiVersion::P3) => Self::P3(ServicePre::new(pre.clone())?),
         }))
     }
 }
 
 impl Command {
-    pub(crate) fn of(pre: &InstancePre<State>, table: &Table) -> Result<Option<Self>> {
+    pub(crate) fn from_exports(pre: &InstancePre<State>, table: &ExportTable) -> Result<Option<Self>> {
         Ok(Some(match table.program {
             None => return Ok(None),
-            Some(Wasi::P2) => Self::P2(p2::bindings::CommandPre::new(pre.clone())?),
-            Some(Wasi::P3) => Self::P3(p3::bindings::CommandPre::new(pre.clone())?),
+            Some(WasiVersion::P2) => Self::P2(p2::bindings::CommandPre::new(pre.clone())?),
+            Some(WasiVersion::P3) => Self::P3(p3::bindings::CommandPre::new(pre.clone())?),
         }))
     }
 

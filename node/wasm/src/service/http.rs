@@ -1,19 +1,19 @@
-//! HTTP requests to `wasi:http/incoming-handler`: a fresh instance each.
+//! Serves HTTP requests through `wasi:http/incoming-handler`, each in a fresh instance.
 //!
-//! The guest may answer before it has read the request, and go on after its response
-//! has begun. Bodies stream both ways through a buffer of two chunks: a slow reader
-//! holds the writer up. A response is whole when its body was finished, or all of its
-//! `content-length` was written: how the guest ends after that changes nothing. An
-//! instance that fails before breaks the body off with an error, never with an ordinary end.
+//! The guest may respond before it has read the request, and may keep running after the response has started.
+//! Bodies stream in both directions through a buffer of two chunks, so a slow reader applies backpressure to
+//! the writer. A response is complete once its body is finished or all of its `content-length` is written,
+//! regardless of how the guest exits afterwards. If the instance fails earlier, the body ends with an error,
+//! never with a normal end of stream.
 
 mod p3;
 
 use super::Service;
-use super::completion::{Ending, Instance};
+use super::completion::{Instance, Termination};
 use super::entry::Handler;
 use crate::error::CallError;
-use crate::instance::admission::{Outstanding, Turn};
-use crate::instance::handover::{Handover, ends_with_head};
+use crate::instance::admission::{InstancePermit, OutstandingCall};
+use crate::instance::handover::{Handover, is_bodiless};
 use crate::instance::run::{self, Guest};
 use crate::instance::shared::Shared;
 use crate::instance::state;
@@ -36,26 +36,25 @@ use wasmtime_wasi_http::WasiHttpView;
 use wasmtime_wasi_http::p2::bindings::http::types::{ErrorCode, Scheme};
 use wasmtime_wasi_http::p2::body::HyperOutgoingBody;
 
-/// A body that is not sent, as that of an answer to HEAD, is read and dropped for this long.
+/// How long a body that is not sent, such as that of a response to HEAD, is read and discarded.
 const UNSENT_BODY_TIME_MAX: Duration = Duration::from_secs(10);
 
-type Head = Result<Response<HyperOutgoingBody>, ErrorCode>;
+type ResponseResult = Result<Response<HyperOutgoingBody>, ErrorCode>;
 
 impl Service {
-    /// Answers a request within `deadline`, which covers the whole body of the response.
-    /// The request must name its host, in its URI or its `host` header. Dropping the
-    /// response's body before its end stops the guest.
+    /// Handles a request within `deadline`, which covers the entire response body. The request must specify
+    /// its host in the URI or the `host` header. Dropping the response body before its end stops the guest.
     pub async fn http<B>(&self, request: Request<B>, deadline: Duration) -> Result<Response<Body>, CallError>
     where
         B: http_body::Body<Data = Bytes> + Send + 'static,
         B::Error: Into<Box<dyn StdError + Send + Sync>>,
     {
         let deadline = self.shared.deadline(deadline);
-        self.answer(request, deadline, deadline).await
+        self.serve_request(request, deadline, deadline).await
     }
 
-    /// The same for a response that begins within `begins_within`: its body may then go on
-    /// until the service's own `call_time` is over.
+    /// Like [`Service::http`], but only the response head must arrive within `begins_within`. The body may
+    /// stream until the service's `call_time` elapses.
     pub async fn http_stream<B>(
         &self,
         request: Request<B>,
@@ -65,99 +64,106 @@ impl Service {
         B: http_body::Body<Data = Bytes> + Send + 'static,
         B::Error: Into<Box<dyn StdError + Send + Sync>>,
     {
-        let (begins, ends) = (self.shared.deadline(begins_within), self.shared.deadline(Duration::MAX));
-        self.answer(request, begins, ends).await
+        let (head_deadline, body_deadline) =
+            (self.shared.deadline(begins_within), self.shared.deadline(Duration::MAX));
+        self.serve_request(request, head_deadline, body_deadline).await
     }
 
-    async fn answer<B>(
+    async fn serve_request<B>(
         &self,
         request: Request<B>,
-        begins: Instant,
-        ends: Instant,
+        head_deadline: Instant,
+        body_deadline: Instant,
     ) -> Result<Response<Body>, CallError>
     where
         B: http_body::Body<Data = Bytes> + Send + 'static,
         B::Error: Into<Box<dyn StdError + Send + Sync>>,
     {
         let shared = &self.shared;
-        let Some(proxy) = &self.entry_points.proxy else {
+        let Some(proxy) = &self.entry_points.http_handler else {
             let name = &shared.name;
             return Err(CallError::NoSuchFunction(format!(
                 "{name} does not export wasi:http/incoming-handler"
             )));
         };
-        let request = accept(request, &shared.logs)?;
+        let request = prepare_request(request, &shared.logs)?;
         let method = request.method().clone();
-        let turn = Outstanding::new(shared)?.turn(begins).await?;
+        let permit = OutstandingCall::new(shared)?.acquire_permit(head_deadline).await?;
         let (respond, mut head) = oneshot::channel();
-        let ending = Arc::new(Ending::new(shared));
-        let handover = Handover::new(begins, &method);
+        let ending = Arc::new(Termination::new(shared));
+        let handover = Handover::new(head_deadline, &method);
         let exchange = Exchange { request, respond, handover, ending: Arc::clone(&ending) };
-        let guest = Box::pin(guest(Arc::clone(shared), proxy.clone(), turn, exchange, ends));
-        let mut driven = Box::pin(drive(Arc::clone(shared), guest, ends, Arc::clone(&ending)));
-        // Most guests are done, body and all, before anything has to wait: no task for them.
+        let guest = Box::pin(run_guest(Arc::clone(shared), proxy.clone(), permit, exchange, body_deadline));
+        let mut driven = Box::pin(drive(Arc::clone(shared), guest, body_deadline, Arc::clone(&ending)));
+        // Most guests finish, including the body, without having to wait, so no task is spawned for them.
         let (head, guest) = tokio::select! {
             biased;
-            // It hands nothing over any more, though its end of the channel may be kept.
+            // The guest has exited and sends no further response, although its sender may still be alive.
             () = &mut driven => (head.try_recv().ok(), None),
             early = &mut head => match early {
                 Ok(head) => (Some(head), Some(GuestTask(Some(tokio::spawn(driven))))),
-                // It answers no more: how it ends says why.
+                // The guest dropped the sender without responding. Its exit gives the reason.
                 Err(_) => {
-                    if timeout_at(begins.into(), &mut driven).await.is_err() {
-                        ending.failed(shared.why_dropped());
+                    if timeout_at(head_deadline.into(), &mut driven).await.is_err() {
+                        ending.record_failure(shared.abort_error());
                     }
                     (None, None)
                 }
             },
-            () = sleep_until(begins.into()), if begins < ends => {
-                let why = shared.why_dropped();
-                shared.note(&why);
+            () = sleep_until(head_deadline.into()), if head_deadline < body_deadline => {
+                let why = shared.abort_error();
+                shared.log_failure(&why);
                 return Err(why);
             }
         };
         match head {
-            Some(Ok(response)) => Ok(Body::of(response, &method, guest, ending)),
+            Some(Ok(response)) => Ok(Body::wrap_response(response, &method, guest, ending)),
             Some(Err(code)) => Err(CallError::Refused(format!("{code:?}"))),
-            None => Err(ending.failure("it returned without a response")),
+            None => Err(ending.failure_or("the guest returned without a response")),
         }
     }
 }
 
-/// Runs a guest to its end or its deadline.
-async fn drive(shared: Arc<Shared>, guest: Guest<()>, deadline: Instant, ending: Arc<Ending>) {
-    if let Err(overdue) = run::to_the_end(&shared, deadline, guest).await {
-        // Kept before the instance goes: what reads the body must find the reason.
-        ending.failed(shared.why_dropped());
+/// Runs a guest until it exits or its deadline passes.
+async fn drive(shared: Arc<Shared>, guest: Guest<()>, deadline: Instant, ending: Arc<Termination>) {
+    if let Err(overdue) = run::run_to_completion(&shared, deadline, guest).await {
+        // Record the reason before dropping the instance, so that the body's reader finds it.
+        ending.record_failure(shared.abort_error());
         drop(overdue);
     }
 }
 
-/// What goes into a guest and where its answer goes.
+/// A request for a guest, and the channel for its response.
 struct Exchange {
     request: Request<Incoming>,
-    respond: oneshot::Sender<Head>,
+    respond: oneshot::Sender<ResponseResult>,
     handover: Handover,
-    ending: Arc<Ending>,
+    ending: Arc<Termination>,
 }
 
-async fn guest(shared: Arc<Shared>, proxy: Handler, turn: Turn, exchange: Exchange, deadline: Instant) {
-    let _turn = turn;
+async fn run_guest(
+    shared: Arc<Shared>,
+    proxy: Handler,
+    permit: InstancePermit,
+    exchange: Exchange,
+    deadline: Instant,
+) {
+    let _permit = permit;
     let Exchange { request, respond, handover, ending } = exchange;
-    let mut instance = Instance::new(state::store(&shared, deadline), ending);
+    let mut instance = Instance::new(state::new_store(&shared, deadline), ending);
     let store = &mut instance.store;
-    store.data_mut().hand_over(handover.clone());
+    store.data_mut().set_handover(handover.clone());
     let handed_over = handover.clone();
     let respond = move |head| {
-        handed_over.done();
-        // Nobody waits for it when its caller has gone.
+        handed_over.complete();
+        // The receiver is gone if the caller cancelled the request.
         let _ = respond.send(head);
     };
     let served = handover
-        .during(pin!(async {
+        .drive_guest(pin!(async {
             let proxy = match proxy {
                 Handler::P2(proxy) => proxy,
-                // Boxed: a guest of 0.2 would copy the room that it takes.
+                // Boxed, so that WASI 0.2 guests do not pay for copying this large future.
                 Handler::P3(service) => return Box::pin(p3::serve(store, &service, request, respond)).await,
             };
             let https = request.uri().scheme() == Some(&http::uri::Scheme::HTTPS);
@@ -168,33 +174,33 @@ async fn guest(shared: Arc<Shared>, proxy: Handler, turn: Turn, exchange: Exchan
             instance.wasi_http_incoming_handler().call_handle(store, request, out).await
         }))
         .await;
-    instance.ended(served, handover.due().is_none());
+    instance.finish(served, handover.response_deadline().is_none());
 }
 
 type Incoming = http_body_util::combinators::UnsyncBoxBody<Bytes, wasmtime_wasi_http::Error>;
 
-/// Bounds the request, and refuses what the guest's host could not represent. The log is told of a body that breaks off:
-/// the guest would otherwise seem to fail for no reason.
-fn accept<B>(request: Request<B>, logs: &Arc<Logs>) -> Result<Request<Incoming>, CallError>
+/// Limits the size of the request body, and rejects a request that the host cannot represent. Errors while
+/// reading the body are logged, because the guest would otherwise seem to fail for no reason.
+fn prepare_request<B>(request: Request<B>, logs: &Arc<Logs>) -> Result<Request<Incoming>, CallError>
 where
     B: http_body::Body<Data = Bytes> + Send + 'static,
     B::Error: Into<Box<dyn StdError + Send + Sync>>,
 {
     let (parts, body) = request.into_parts();
-    let named = parts.uri.authority().is_some()
+    let has_host = parts.uri.authority().is_some()
         || parts.headers.get(http::header::HOST).is_some_and(|host| host.to_str().is_ok());
-    if !named {
-        return Err(CallError::BadArguments(
-            "the request names no host, in its URI or its host header".into(),
-        ));
+    if !has_host {
+        return Err(CallError::BadArguments("the request has no host in its URI or host header".into()));
     }
     let logs = Arc::clone(logs);
     let body = Limited::new(body, BODY_BYTES_MAX).map_err(move |error| {
         if error.is::<http_body_util::LengthLimitError>() {
-            logs.host(format!("a request broke off: a body has at most {BODY_BYTES_MAX} bytes"));
+            logs.log_host_message(format!(
+                "request aborted: the body exceeds the limit of {BODY_BYTES_MAX} bytes"
+            ));
             wasmtime_wasi_http::Error::HttpRequestBodySize(Some(BODY_BYTES_MAX as u64))
         } else {
-            logs.host(format!("a request broke off: {error}"));
+            logs.log_host_message(format!("request aborted: {error}"));
             wasmtime_wasi_http::Error::InternalError(Some(error.to_string()))
         }
     });
@@ -205,12 +211,12 @@ fn content_length(headers: &http::HeaderMap) -> Option<u64> {
     headers.get(http::header::CONTENT_LENGTH)?.to_str().ok()?.parse().ok()
 }
 
-/// A guest that goes on behind its response. Dropping this stops it.
+/// The task of a guest that keeps running after its response has started. Dropping it stops the guest.
 struct GuestTask(Option<JoinHandle<()>>);
 
 impl GuestTask {
-    /// Lets it finish, within its deadline.
-    fn leave(mut self) {
+    /// Lets the guest run on in the background until it exits or its deadline passes.
+    fn detach(mut self) {
         drop(self.0.take());
     }
 }
@@ -231,78 +237,81 @@ impl Drop for GuestTask {
     }
 }
 
-/// The body of a response, as the guest writes it.
+/// A response body, streamed as the guest writes it.
 pub struct Body {
-    /// Nothing once the body is whole or broken off.
+    /// `None` once the body is complete or has failed.
     inner: Option<HyperOutgoingBody>,
-    /// Nothing once the guest has ended.
+    /// `None` once the guest has exited.
     guest: Option<GuestTask>,
-    ending: Arc<Ending>,
-    /// What its `content-length` still promises.
-    left: Option<u64>,
+    ending: Arc<Termination>,
+    /// Number of bytes still expected according to `content-length`.
+    remaining_bytes: Option<u64>,
 }
 
-/// Why a body broke off. What came before it is not the whole response.
+/// The error that aborted a response body. The data received before it is incomplete.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("the response broke off: {0}")]
+#[error("the response was aborted: {0}")]
 pub struct BodyError(pub CallError);
 
 impl Body {
-    /// The response to a request of this method, whose guest may still run.
-    fn of(
+    /// Wraps the body of a response to a `method` request. The guest may still be running.
+    fn wrap_response(
         response: Response<HyperOutgoingBody>,
         method: &Method,
         guest: Option<GuestTask>,
-        ending: Arc<Ending>,
+        ending: Arc<Termination>,
     ) -> Response<Self> {
-        let left = content_length(response.headers());
-        let head_only = ends_with_head(*method == Method::HEAD, response.status());
+        let remaining_bytes = content_length(response.headers());
+        let head_only = is_bodiless(*method == Method::HEAD, response.status());
         response.map(|inner| {
-            let mut body = Self { inner: Some(inner), guest, ending, left };
+            let mut body = Self { inner: Some(inner), guest, ending, remaining_bytes };
             if head_only {
-                body.unsent();
-            } else if left == Some(0) {
-                body.whole();
+                body.discard();
+            } else if remaining_bytes == Some(0) {
+                body.complete();
             }
             body
         })
     }
 
-    /// All of it is there: the guest may finish what it still does, within its deadline.
-    fn whole(&mut self) {
+    /// Marks the body as complete. The guest may keep running until its deadline.
+    fn complete(&mut self) {
         let inner = self.inner.take();
         if let Some(guest) = self.guest.take() {
-            // A reader that has gone would look like a client that has.
+            // Keep the reader alive: dropping it would look like a client disconnect to the guest.
             self.ending.keep_reader(inner);
-            guest.leave();
+            guest.detach();
         }
     }
 
-    /// Nobody gets this body: a guest that writes it all the same finds a reader.
-    fn unsent(&mut self) {
+    /// Discards a body that is not sent, so that a guest that writes it anyway still has a reader.
+    fn discard(&mut self) {
         let inner = self.inner.take();
         if let (Some(guest), Some(mut inner)) = (self.guest.take(), inner) {
-            guest.leave();
+            guest.detach();
             let discarded = async move { while let Some(Ok(_)) = inner.frame().await {} };
             tokio::spawn(timeout(UNSENT_BODY_TIME_MAX, discarded));
         }
     }
 
-    fn count(&mut self, bytes: usize) {
-        self.left = self.left.map(|left| left.saturating_sub(bytes as u64));
-        if self.left == Some(0) {
-            self.whole();
+    fn count_bytes(&mut self, bytes: usize) {
+        self.remaining_bytes =
+            self.remaining_bytes.map(|remaining_bytes| remaining_bytes.saturating_sub(bytes as u64));
+        if self.remaining_bytes == Some(0) {
+            self.complete();
         }
     }
 
-    /// The guest ended the body, and not in order.
-    fn given_up(&mut self) -> BodyError {
+    /// Returns the error for a body that the guest closed without completing it.
+    fn fail_incomplete(&mut self) -> BodyError {
         self.inner = None;
-        let why = match self.left {
-            Some(left) => format!("its response ended {left} bytes short of its content-length"),
-            None => "it dropped the body of its response without outgoing-body.finish".to_owned(),
+        let reason = match self.remaining_bytes {
+            Some(remaining_bytes) => {
+                format!("the response ended {remaining_bytes} bytes short of its content-length")
+            }
+            None => "the guest dropped the response body without outgoing-body.finish".to_owned(),
         };
-        BodyError(self.ending.failure(&why))
+        BodyError(self.ending.failure_or(&reason))
     }
 }
 
@@ -318,27 +327,28 @@ impl http_body::Body for Body {
             let Some(inner) = &mut self.inner else { return Poll::Ready(None) };
             return Poll::Ready(match Pin::new(inner).poll_frame(cx) {
                 Poll::Ready(Some(Ok(frame))) => {
-                    self.count(frame.data_ref().map_or(0, Bytes::len));
+                    self.count_bytes(frame.data_ref().map_or(0, Bytes::len));
                     Some(Ok(frame))
                 }
-                Poll::Ready(None) if self.left.is_none() => {
-                    self.whole();
+                Poll::Ready(None) if self.remaining_bytes.is_none() => {
+                    self.complete();
                     None
                 }
-                Poll::Ready(_) => Some(Err(self.given_up())),
+                Poll::Ready(_) => Some(Err(self.fail_incomplete())),
                 Poll::Pending => match &mut self.guest {
                     Some(guest) => {
                         ready!(Pin::new(guest).poll(cx));
                         self.guest = None;
-                        // It may have finished the body in between.
+                        // The guest may have finished the body in the meantime.
                         continue;
                     }
-                    // The reader's task must yield, which says nothing of the body: it is woken again.
+                    // The task has exhausted its tokio budget, so `Pending` does not mean that the body is
+                    // empty. The task will be woken again.
                     None if !has_budget_remaining() => return Poll::Pending,
-                    // A guest that ended badly leaves its end of the body open.
+                    // A guest that failed leaves its end of the body open.
                     None => {
                         self.inner = None;
-                        Some(Err(BodyError(self.ending.failure("it did not finish its response"))))
+                        Some(Err(BodyError(self.ending.failure_or("the guest did not finish its response"))))
                     }
                 },
             });

@@ -1,13 +1,13 @@
-//! Messages that a component gets: a fresh instance each.
+//! Delivers messages to a component, each in a fresh instance.
 
 use super::Service;
-use crate::component::exports::{Table, Wasi};
-use crate::error::{CallError, shortened};
+use crate::component::exports::{ExportTable, WasiVersion};
+use crate::error::{CallError, truncate_text};
 use crate::host::messaging::consumer::generated::MessagingPre;
 use crate::host::messaging::p3;
 use crate::host::messaging::p3::generated::HandlerServicePre;
 use crate::host::messaging::p3::generated::wasmcloud::messaging::types::HandleMessageError;
-use crate::instance::admission::{Outstanding, Turn};
+use crate::instance::admission::{InstancePermit, OutstandingCall};
 use crate::instance::run;
 use crate::instance::shared::Shared;
 use crate::instance::state::{self, State};
@@ -19,28 +19,28 @@ use std::time::{Duration, Instant};
 use wasmtime::component::InstancePre;
 use wasmtime::{Result, Store};
 
-/// A component that gets messages, in the version of the interface that it was built for.
+/// A component's message handler, in the interface version that it was built for.
 #[derive(Clone)]
 pub(crate) enum MessageHandler {
-    /// By `wasmcloud:messaging/handler@0.2`.
+    /// Exports `wasmcloud:messaging/handler@0.2`.
     P2(MessagingPre<State>),
-    /// By `wasmcloud:messaging/handler@0.3`.
+    /// Exports `wasmcloud:messaging/handler@0.3`.
     P3(HandlerServicePre<State>),
 }
 
-/// What a component made of a message.
+/// The result of delivering a message to a component.
 enum Outcome {
-    Taken,
-    /// It may do better later.
-    Refused(String),
-    /// It never will.
+    Handled,
+    /// The handler failed, and the message may be redelivered.
+    Retry(String),
+    /// The handler rejected the message permanently.
     Rejected(String),
 }
 
 impl Service {
-    /// Gives the component a message, whose id its instance can ask for. `Ok` says that the message
-    /// is done with: the component took it, or rejected it for good, which its log tells. After any
-    /// error it may be given again.
+    /// Delivers a message to the component, which can query its `id`. `Ok` means that the component either
+    /// handled the message or rejected it permanently; a rejection is logged. After any error the message may
+    /// be redelivered.
     pub async fn deliver(
         &self,
         id: String,
@@ -55,42 +55,45 @@ impl Service {
             )));
         };
         let deadline = shared.deadline(within);
-        let turn = Outstanding::new(shared)?.turn(deadline).await?;
-        let guest = Box::pin(guest(Arc::clone(shared), handler.clone(), turn, (id, message), deadline));
-        let ended = run::to_the_end(shared, deadline, guest).await;
-        let outcome = ended.unwrap_or_else(|_| Err(shared.why_dropped()));
-        outcome.inspect_err(|error| shared.note(error))
+        let permit = OutstandingCall::new(shared)?.acquire_permit(deadline).await?;
+        let guest = Box::pin(run_guest(Arc::clone(shared), handler.clone(), permit, (id, message), deadline));
+        let result = run::run_to_completion(shared, deadline, guest).await;
+        let outcome = result.unwrap_or_else(|_| Err(shared.abort_error()));
+        outcome.inspect_err(|error| shared.log_failure(error))
     }
 }
 
-async fn guest(
+async fn run_guest(
     shared: Arc<Shared>,
     handler: MessageHandler,
-    turn: Turn,
+    permit: InstancePermit,
     (id, message): (String, Message),
     deadline: Instant,
 ) -> std::result::Result<(), CallError> {
-    let _turn = turn;
-    let mut store = state::store(&shared, deadline);
-    store.data_mut().handle_message(id);
-    let text = |why: String| shortened(&why, limit::TRAP_TEXT_BYTES_MAX);
+    let _permit = permit;
+    let mut store = state::new_store(&shared, deadline);
+    store.data_mut().set_message_id(id);
+    let truncate = |reason: String| truncate_text(&reason, limit::TRAP_TEXT_BYTES_MAX);
     match handler.handle(&mut store, message).await {
-        Ok(Outcome::Taken) => Ok(()),
-        Ok(Outcome::Refused(why)) => Err(CallError::Refused(text(why))),
-        Ok(Outcome::Rejected(why)) => {
-            shared.logs.host(format!("a message was rejected, and does not come again: {}", text(why)));
+        Ok(Outcome::Handled) => Ok(()),
+        Ok(Outcome::Retry(reason)) => Err(CallError::Refused(truncate(reason))),
+        Ok(Outcome::Rejected(reason)) => {
+            shared.logs.log_host_message(format!(
+                "a message was rejected and will not be redelivered: {}",
+                truncate(reason)
+            ));
             Ok(())
         }
-        Err(error) => Err(state::classify(store.data(), &error)),
+        Err(error) => Err(state::classify_error(store.data(), &error)),
     }
 }
 
 impl MessageHandler {
-    pub(crate) fn of(pre: &InstancePre<State>, table: &Table) -> Result<Option<Self>> {
+    pub(crate) fn from_exports(pre: &InstancePre<State>, table: &ExportTable) -> Result<Option<Self>> {
         Ok(Some(match table.messages {
             None => return Ok(None),
-            Some(Wasi::P2) => Self::P2(MessagingPre::new(pre.clone())?),
-            Some(Wasi::P3) => Self::P3(HandlerServicePre::new(pre.clone())?),
+            Some(WasiVersion::P2) => Self::P2(MessagingPre::new(pre.clone())?),
+            Some(WasiVersion::P3) => Self::P3(HandlerServicePre::new(pre.clone())?),
         }))
     }
 
@@ -100,7 +103,7 @@ impl MessageHandler {
                 let instance = handler.instantiate_async(&mut *store).await?;
                 let handler = instance.wasmcloud_messaging_handler();
                 let handled = handler.call_handle_message(store, &message.into()).await?;
-                Ok(handled.map_or_else(Outcome::Refused, |()| Outcome::Taken))
+                Ok(handled.map_or_else(Outcome::Retry, |()| Outcome::Handled))
             }
             Self::P3(handler) => {
                 let instance = handler.instantiate_async(&mut *store).await?;
@@ -108,15 +111,19 @@ impl MessageHandler {
                     let message = p3::into_guest(store, message)?;
                     let handler = instance.wasmcloud_messaging_handler();
                     let handled = handler.call_handle_message(store, message).await?;
-                    // It may go on with tasks of its own.
+                    // The guest may still have background tasks.
                     poll_fn(|cx| store.poll_no_interesting_tasks(cx)).await;
                     wasmtime::error::Ok(handled)
                 });
                 Ok(match handled.await?? {
-                    Ok(()) => Outcome::Taken,
-                    Err(HandleMessageError::Retry) => Outcome::Refused("it wants it again later".to_owned()),
-                    Err(HandleMessageError::Reject) => Outcome::Rejected("it says no more".to_owned()),
-                    Err(HandleMessageError::Other(why)) => Outcome::Rejected(why),
+                    Ok(()) => Outcome::Handled,
+                    Err(HandleMessageError::Retry) => {
+                        Outcome::Retry("the handler requested a retry".to_owned())
+                    }
+                    Err(HandleMessageError::Reject) => {
+                        Outcome::Rejected("the handler gave no reason".to_owned())
+                    }
+                    Err(HandleMessageError::Other(reason)) => Outcome::Rejected(reason),
                 })
             }
         }

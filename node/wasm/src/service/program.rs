@@ -1,10 +1,10 @@
-//! Programs: components that export `wasi:cli/run`. Each run is a fresh instance with its own
-//! arguments and standard input; it ends with a status, and with what it wrote.
+//! Runs programs: components that export `wasi:cli/run`. Each run is a fresh instance with its own arguments
+//! and standard input, and produces an exit status and output.
 
 use super::Service;
 use super::entry::Command;
 use crate::error::CallError;
-use crate::instance::admission::{Outstanding, Turn};
+use crate::instance::admission::{InstancePermit, OutstandingCall};
 use crate::instance::shared::Shared;
 use crate::instance::{run, state};
 use crate::stdio::output::{Input, Output, OutputError};
@@ -14,18 +14,18 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use wasmtime_wasi::I32Exit;
 
-/// How a run ended.
+/// The exit status and output of a finished run.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Ended {
-    /// 0 for success.
+    /// The exit status; 0 means success.
     pub status: i32,
-    /// What it wrote to its standard output.
+    /// The captured standard output.
     pub stdout: Bytes,
-    /// What it wrote to its standard error.
+    /// The captured standard error.
     pub stderr: Bytes,
 }
 
-/// What a run reads and writes, where that may be more than fits into memory.
+/// The standard streams of a run, for data that may not fit in memory.
 pub struct Stdio {
     stdin: Input,
     stdout: Output,
@@ -33,15 +33,15 @@ pub struct Stdio {
 }
 
 impl Stdio {
-    /// Its standard input and both of its outputs, of which the caller keeps a clone to read them.
+    /// Creates the standard streams. The caller keeps a clone of each output to read it afterwards.
     pub fn new(stdin: Input, stdout: Output, stderr: Output) -> Self {
         Self { stdin, stdout, stderr }
     }
 }
 
 impl Service {
-    /// Runs the program once, to its end or its deadline. A status other than 0 is no error; an
-    /// output longer than [`Program::output_max`] is one, whatever the program makes of it.
+    /// Runs the program once, until it exits or its deadline passes. A non-zero exit status is not an error.
+    /// Output longer than [`Program::output_max`] is an error, even if the program ignores it.
     pub async fn run(&self, program: Program, within: Duration) -> Result<Ended, CallError> {
         let (stdin, max) = (program.stdin.clone(), program.output_max as u64);
         let (stdout, stderr) = (Output::in_memory(max), Output::in_memory(max));
@@ -54,8 +54,8 @@ impl Service {
         Ok(Ended { status, stdout: bytes(stdout)?, stderr: bytes(stderr)? })
     }
 
-    /// The same with these streams, and without the program's own `stdin` and `output_max`: its
-    /// status. Both outputs hold all that it wrote, or the run is an error.
+    /// Like [`Service::run`], but uses `stdio` instead of the program's `stdin` and `output_max`, and returns
+    /// the exit status. On success, both outputs are complete.
     pub async fn run_with(&self, program: Program, stdio: Stdio, within: Duration) -> Result<i32, CallError> {
         let shared = &self.shared;
         let Some(command) = &self.entry_points.command else {
@@ -63,44 +63,44 @@ impl Service {
             return Err(CallError::NoSuchFunction(format!("{name} does not export wasi:cli/run")));
         };
         let deadline = shared.deadline(within);
-        let turn = Outstanding::new(shared)?.turn(deadline).await?;
+        let permit = OutstandingCall::new(shared)?.acquire_permit(deadline).await?;
         let Stdio { stdin: Input(stdin), stdout, stderr } = stdio;
         let streams = Streams { program, stdin, stdout: stdout.clone(), stderr: stderr.clone() };
-        let guest = Box::pin(guest(Arc::clone(shared), command.clone(), turn, streams, deadline));
-        // Programs compute, and many run at once: none takes a thread that answers calls.
-        let ended = tokio::select! {
-            ended = run::on_pool(shared, deadline, guest) => ended.ok(),
-            // One that looks at no error would go on for nothing.
+        let guest = Box::pin(run_guest(Arc::clone(shared), command.clone(), permit, streams, deadline));
+        // Programs are CPU-bound and many run concurrently, so they never use the threads that serve calls.
+        let result = tokio::select! {
+            result = run::run_on_pool(shared, deadline, guest) => result.ok(),
+            // A program that ignores write errors would otherwise keep running for nothing.
             () = stdout.failed() => None,
             () = stderr.failed() => None,
         };
         match (stdout.failure(), stderr.failure()) {
-            (Some(why), _) => Err(incomplete("standard output", &why)),
-            (_, Some(why)) => Err(incomplete("standard error", &why)),
-            _ => ended.unwrap_or_else(|| Err(shared.why_dropped())),
+            (Some(reason), _) => Err(incomplete_output_error("standard output", &reason)),
+            (_, Some(reason)) => Err(incomplete_output_error("standard error", &reason)),
+            _ => result.unwrap_or_else(|| Err(shared.abort_error())),
         }
     }
 }
 
-fn incomplete(output: &str, why: &OutputError) -> CallError {
-    CallError::Trapped(format!("its {output} is not whole, since {why}"))
+fn incomplete_output_error(output: &str, reason: &OutputError) -> CallError {
+    CallError::Trapped(format!("the {output} is incomplete: {reason}"))
 }
 
-async fn guest(
+async fn run_guest(
     shared: Arc<Shared>,
     command: Command,
-    turn: Turn,
+    permit: InstancePermit,
     streams: Streams,
     deadline: Instant,
 ) -> Result<i32, CallError> {
-    let _turn = turn;
-    let mut store = state::store(&shared, deadline);
-    store.data_mut().run_as(streams);
+    let _permit = permit;
+    let mut store = state::new_store(&shared, deadline);
+    store.data_mut().set_program_streams(streams);
     match command.run(&mut store).await {
         Ok(result) => Ok(i32::from(result.is_err())),
         Err(error) => match error.downcast_ref() {
             Some(I32Exit(status)) => Ok(*status),
-            None => Err(state::classify(store.data(), &error)),
+            None => Err(state::classify_error(store.data(), &error)),
         },
     }
 }

@@ -1,10 +1,10 @@
-//! What guests print, byte for byte and line by line, bounded in bytes a second.
+//! Captures guest output byte for byte, splits it into lines, and limits its rate.
 
 mod rate;
 
 use crate::limit;
 use bytes::Bytes;
-use rate::{Dropped, Rate, Verdict};
+use rate::{Dropped, RateDecision, RateLimiter};
 use std::io;
 use std::pin::Pin;
 use std::sync::atomic::AtomicU64;
@@ -16,112 +16,112 @@ use tokio::io::AsyncWrite;
 use wasmtime_wasi::cli::{IsTerminal, StdoutStream};
 use wasmtime_wasi::p2::{OutputStream, Pollable, StreamResult};
 
-/// One line, from a guest or about it.
+/// A log line written by a guest, or by the host about a guest.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LogLine {
-    /// Where it came from.
+    /// The source of the line.
     pub stream: LogStream,
-    /// The line without its end, at most [`limit::LOG_LINE_BYTES_MAX`] long; what was
-    /// no UTF-8 is replaced.
+    /// The line without its terminator, at most [`limit::LOG_LINE_BYTES_MAX`] bytes long. Invalid UTF-8 is
+    /// replaced.
     pub text: String,
 }
 
-/// Where a line came from.
+/// The source of a log line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LogStream {
     /// The guest's standard output.
     Stdout,
     /// The guest's standard error.
     Stderr,
-    /// The host, about the guest.
+    /// A message from the host about the guest.
     Host,
 }
 
-/// Takes the lines of one service. It is called from guests' calls: it must not block.
+/// Receives the log lines of one service. Called from within guest calls, so it must not block.
 pub type LogSink = Arc<dyn Fn(LogLine) + Send + Sync>;
 
-/// A line as the guest wrote it, or a piece of one that is longer than
-/// [`limit::LOG_LINE_BYTES_MAX`].
+/// A line exactly as the guest wrote it, or one chunk of a line longer than [`limit::LOG_LINE_BYTES_MAX`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct LogChunk {
-    /// Where it came from.
+    /// The source of the chunk.
     pub stream: LogStream,
-    /// Its bytes, with the line feed where there was one.
+    /// The raw bytes, including the line feed if there was one.
     pub bytes: Bytes,
-    /// Of a piece: a number that all pieces of its line have, and none of any other line.
+    /// For a chunk of a long line, an ID that is shared by all chunks of that line and unique to it.
     pub line: Option<u64>,
-    /// Whether more of its line follows, unless that is dropped.
+    /// Whether the line continues in a further chunk, which may be dropped by the rate limit.
     pub continues: bool,
 }
 
-/// Takes what the guests of one service write. It is called from guests' calls: it must not block.
+/// Receives the raw output of one service's guests. Called from within guest calls, so it must not block.
 pub type LogChunkSink = Arc<dyn Fn(LogChunk) + Send + Sync>;
 
 impl LogChunk {
-    /// The text of a line without its end; what was no UTF-8 is replaced.
+    /// Returns the text without the line terminator. Invalid UTF-8 is replaced.
     pub fn text(&self) -> String {
         let line = self.bytes.strip_suffix(b"\n").unwrap_or(&self.bytes);
         String::from_utf8_lossy(line).trim_end_matches('\r').to_owned()
     }
 }
 
-/// The log of one service, under its rate.
+/// The rate-limited log of one service.
 pub(crate) struct Logs {
-    lines: LogSink,
-    chunks: OnceLock<LogChunkSink>,
-    /// The host's own words are few, and not lost among those of a chatty guest.
-    rates: [Mutex<Rate>; 2],
+    line_sink: LogSink,
+    chunk_sink: OnceLock<LogChunkSink>,
+    /// Separate rate limiters for guest and host, so that a noisy guest cannot suppress the host's few
+    /// messages.
+    rate_limiters: [Mutex<RateLimiter>; 2],
 }
 
-/// Numbers of long lines: no two on a node have one.
-static LONG_LINES: AtomicU64 = AtomicU64::new(0);
+/// The next ID for a long line, unique within the node.
+static NEXT_LONG_LINE_ID: AtomicU64 = AtomicU64::new(0);
 
 impl Logs {
     pub(crate) fn new(lines: LogSink) -> Self {
-        let rate = || Mutex::new(Rate::new(Instant::now()));
-        Self { lines, chunks: OnceLock::new(), rates: [rate(), rate()] }
+        let rate = || Mutex::new(RateLimiter::new(Instant::now()));
+        Self { line_sink: lines, chunk_sink: OnceLock::new(), rate_limiters: [rate(), rate()] }
     }
 
-    /// From now on this one takes all, and not the one for lines. There is one at most.
-    pub(crate) fn write_to(&self, chunks: LogChunkSink) {
-        let _ = self.chunks.set(chunks);
+    /// Sends all further output to `chunks` instead of the line sink. Only the first call has an effect.
+    pub(crate) fn set_chunk_sink(&self, chunks: LogChunkSink) {
+        let _ = self.chunk_sink.set(chunks);
     }
 
-    /// A word of the host's own.
-    pub(crate) fn host(&self, text: String) {
-        self.put(host_line(text));
+    /// Logs a message from the host.
+    pub(crate) fn log_host_message(&self, text: String) {
+        self.try_log(host_line(text));
     }
 
-    /// Says whether there was room for it. What is dropped is told at once, since nothing may follow.
-    fn put(&self, chunk: LogChunk) -> bool {
-        let rate = &self.rates[usize::from(chunk.stream == LogStream::Host)];
+    /// Logs `chunk` if the rate limit allows, and returns whether it did. The first drop is reported
+    /// immediately, because there may be no later line.
+    fn try_log(&self, chunk: LogChunk) -> bool {
+        let rate = &self.rate_limiters[usize::from(chunk.stream == LogStream::Host)];
         let verdict = lock(rate).admit(chunk.bytes.len() as u64, !chunk.continues, Instant::now());
         match verdict {
-            Verdict::Passes => self.emit(chunk),
-            Verdict::Dropped { is_first: false } => {}
-            Verdict::Dropped { is_first: true } => {
+            RateDecision::Allowed => self.emit(chunk),
+            RateDecision::Dropped { is_first: false } => {}
+            RateDecision::Dropped { is_first: true } => {
                 let (burst, rate) = (limit::LOG_BURST_BYTES_MAX >> 20, limit::LOG_BYTES_PER_SECOND_MAX >> 20);
-                let why = format!(
-                    "lines are dropped from here on: it wrote more than {burst} MiB at once, or {rate} MiB a second"
+                let notice = format!(
+                    "lines are dropped from here on: the guest exceeded the log limit of {burst} MiB in a \
+                     burst or {rate} MiB per second"
                 );
-                self.emit(host_line(why));
+                self.emit(host_line(notice));
             }
-            Verdict::PassesAfter(Dropped { lines, bytes }) => {
+            RateDecision::AllowedAfterDrop(Dropped { lines, bytes }) => {
                 let lines = lines.max(1);
-                self.emit(host_line(format!(
-                    "{lines} lines with {bytes} bytes were dropped before this one"
-                )));
+                self.emit(host_line(format!("{lines} lines ({bytes} bytes) were dropped before this one")));
                 self.emit(chunk);
             }
         }
-        !matches!(verdict, Verdict::Dropped { .. })
+        !matches!(verdict, RateDecision::Dropped { .. })
     }
 
     fn emit(&self, chunk: LogChunk) {
-        match self.chunks.get() {
+        match self.chunk_sink.get() {
             Some(chunks) => chunks(chunk),
-            None => (self.lines)(LogLine { stream: chunk.stream, text: chunk.text() }),
+            None => (self.line_sink)(LogLine { stream: chunk.stream, text: chunk.text() }),
         }
     }
 }
@@ -131,77 +131,79 @@ fn host_line(mut text: String) -> LogChunk {
     LogChunk { stream: LogStream::Host, bytes: text.into(), line: None, continues: false }
 }
 
-/// One output of one instance. All handles that the guest opens share its line.
+/// The standard output or standard error of one instance. All handles that the guest opens share one line
+/// buffer.
 pub(crate) struct GuestOutput {
-    line: Arc<Line>,
+    line: Arc<LineBuffer>,
 }
 
-struct Line {
-    begun: Mutex<Begun>,
+struct LineBuffer {
+    partial: Mutex<PartialLine>,
     stream: LogStream,
     logs: Arc<Logs>,
 }
 
-/// What has come of a line, and was not handed on.
+/// The part of the current line that has not been emitted yet.
 #[derive(Default)]
-struct Begun {
+struct PartialLine {
     bytes: Vec<u8>,
-    /// Set once a piece of the line was handed on.
-    line: Option<u64>,
-    /// A piece of it was dropped, and so is the rest: put together it would pass for whole.
+    /// ID of the line, set once its first chunk has been emitted.
+    line_id: Option<u64>,
+    /// Whether a chunk of this line was dropped. The rest is then dropped too, because the reassembled line
+    /// would appear complete.
     is_dropped: bool,
 }
 
 impl GuestOutput {
     pub(crate) fn new(stream: LogStream, logs: &Arc<Logs>) -> Self {
-        Self { line: Arc::new(Line { begun: Mutex::default(), stream, logs: Arc::clone(logs) }) }
+        Self { line: Arc::new(LineBuffer { partial: Mutex::default(), stream, logs: Arc::clone(logs) }) }
     }
 }
 
-impl Line {
+impl LineBuffer {
     fn write(&self, bytes: &[u8]) {
-        let mut begun = lock(&self.begun);
-        for piece in bytes.split_inclusive(|&b| b == b'\n') {
-            let (mut text, ended) = match piece.strip_suffix(b"\n") {
+        let mut partial = lock(&self.partial);
+        for segment in bytes.split_inclusive(|&b| b == b'\n') {
+            let (mut text, has_newline) = match segment.strip_suffix(b"\n") {
                 Some(text) => (text, true),
-                None => (piece, false),
+                None => (segment, false),
             };
-            while begun.bytes.len() + text.len() > limit::LOG_LINE_BYTES_MAX {
-                let (first, rest) = text.split_at(limit::LOG_LINE_BYTES_MAX - begun.bytes.len());
-                begun.bytes.extend_from_slice(first);
-                // A character stays whole.
-                let whole = begun.bytes.len() - unfinished(&begun.bytes);
-                let next = begun.bytes.split_off(whole);
-                self.emit(&mut begun, true);
-                (begun.bytes, text) = (next, rest);
+            while partial.bytes.len() + text.len() > limit::LOG_LINE_BYTES_MAX {
+                let (first, rest) = text.split_at(limit::LOG_LINE_BYTES_MAX - partial.bytes.len());
+                partial.bytes.extend_from_slice(first);
+                // Do not split a UTF-8 character.
+                let char_boundary = partial.bytes.len() - incomplete_utf8_len(&partial.bytes);
+                let next = partial.bytes.split_off(char_boundary);
+                self.emit(&mut partial, true);
+                (partial.bytes, text) = (next, rest);
             }
-            begun.bytes.extend_from_slice(text);
-            if ended {
-                begun.bytes.push(b'\n');
-                self.emit(&mut begun, false);
+            partial.bytes.extend_from_slice(text);
+            if has_newline {
+                partial.bytes.push(b'\n');
+                self.emit(&mut partial, false);
             }
         }
     }
 
-    fn emit(&self, begun: &mut Begun, continues: bool) {
-        let bytes = Bytes::from(std::mem::take(&mut begun.bytes));
-        if continues && begun.line.is_none() {
-            begun.line = Some(LONG_LINES.fetch_add(1, Relaxed));
+    fn emit(&self, partial: &mut PartialLine, continues: bool) {
+        let bytes = Bytes::from(std::mem::take(&mut partial.bytes));
+        if continues && partial.line_id.is_none() {
+            partial.line_id = Some(NEXT_LONG_LINE_ID.fetch_add(1, Relaxed));
         }
-        let chunk = LogChunk { stream: self.stream, bytes, line: begun.line, continues };
-        if begun.is_dropped {
-            lock(&self.logs.rates[0]).drop_also(chunk.bytes.len() as u64, !continues);
+        let chunk = LogChunk { stream: self.stream, bytes, line: partial.line_id, continues };
+        if partial.is_dropped {
+            lock(&self.logs.rate_limiters[0]).record_dropped(chunk.bytes.len() as u64, !continues);
         } else {
-            begun.is_dropped = !self.logs.put(chunk);
+            partial.is_dropped = !self.logs.try_log(chunk);
         }
         if !continues {
-            *begun = Begun::default();
+            *partial = PartialLine::default();
         }
     }
 }
 
-/// How many bytes at the end are the beginning of a character, and not all of it.
-fn unfinished(bytes: &[u8]) -> usize {
+/// Returns the number of trailing bytes that form an incomplete UTF-8 character.
+fn incomplete_utf8_len(bytes: &[u8]) -> usize {
     let last = bytes.iter().rev().take(3).position(|byte| byte & 0xc0 != 0x80);
     let Some(back) = last else { return 0 };
     let length = match bytes[bytes.len() - 1 - back] {
@@ -213,11 +215,11 @@ fn unfinished(bytes: &[u8]) -> usize {
     if length > back + 1 { back + 1 } else { 0 }
 }
 
-impl Drop for Line {
+impl Drop for LineBuffer {
     fn drop(&mut self) {
-        let mut begun = std::mem::take(self.begun.get_mut().unwrap_or_else(PoisonError::into_inner));
-        if !begun.bytes.is_empty() || begun.line.is_some() {
-            self.emit(&mut begun, false);
+        let mut partial = std::mem::take(self.partial.get_mut().unwrap_or_else(PoisonError::into_inner));
+        if !partial.bytes.is_empty() || partial.line_id.is_some() {
+            self.emit(&mut partial, false);
         }
     }
 }
@@ -239,7 +241,7 @@ impl StdoutStream for GuestOutput {
 }
 
 struct Writer {
-    line: Arc<Line>,
+    line: Arc<LineBuffer>,
 }
 
 impl OutputStream for Writer {

@@ -1,5 +1,5 @@
-//! What a run reads and writes. An output is whole, or says why it is not: most programs look at
-//! no error when they write, so that what was left out must not pass for all there was.
+//! Standard input and output of a program run. An output is either complete or reports an error: most
+//! programs ignore write errors, so truncated output must not be mistaken for complete output.
 
 use crate::limit;
 use bytes::Bytes;
@@ -19,8 +19,8 @@ use wasmtime_wasi::p2::{OutputStream, Pollable, StreamError, StreamResult};
 pub struct Input(pub(crate) Box<dyn StdinStream + Sync>);
 
 impl Input {
-    /// What a reader brings, a piece at a time: must be called within a tokio runtime. A reader
-    /// that fails is for the caller to notice: most programs take it for the end.
+    /// Streams the input from `reader`. Must be called within a tokio runtime. The caller must detect read
+    /// errors itself, because most programs treat them as the end of input.
     pub fn reader(reader: impl AsyncRead + Send + Sync + 'static) -> Self {
         Self(Box::new(AsyncStdinStream::new(reader)))
     }
@@ -32,139 +32,146 @@ impl From<Bytes> for Input {
     }
 }
 
-/// Why an output is not all that a program wrote. The program was ended.
+/// The reason why a program's output is incomplete. The program was terminated.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum OutputError {
-    /// It wrote more than it may.
-    #[error("it wrote more than the {bytes_max} bytes allowed")]
+    /// The program exceeded the output limit.
+    #[error("the program wrote more than the {bytes_max} bytes allowed")]
     TooLong {
-        /// What it may write.
+        /// The output limit in bytes.
         bytes_max: u64,
     },
-    /// The host could not keep it.
-    #[error("what it wrote could not be kept: {0}")]
+    /// The host could not store the output.
+    #[error("cannot store the output: {0}")]
     NotKept(String),
 }
 
-/// One output of a run: clones are the same one, for the guest to write and its host to read. It is
-/// in memory while it is small, and in a file without a name beyond.
+/// The standard output or standard error of a run. Clones share one buffer, which the guest writes and the
+/// host reads. The data stays in memory while it is small, and then spills to an anonymous file.
 #[derive(Clone)]
 pub struct Output(Arc<Shared>);
 
 struct Shared {
     bytes_max: u64,
-    folder: Option<PathBuf>,
-    kept: Mutex<Kept>,
+    spill_dir: Option<PathBuf>,
+    buffer: Mutex<OutputBuffer>,
     failed: Notify,
 }
 
-struct Kept {
+struct OutputBuffer {
     file: SpooledTempFile,
     bytes: u64,
-    /// How long it was when the disk was looked at last.
-    looked_at: u64,
+    /// Size of the output when free disk space was last checked.
+    bytes_at_last_disk_check: u64,
     failure: Option<OutputError>,
 }
 
-/// What a program wrote to one of its outputs, from the beginning.
+/// The complete output that a program wrote to one stream, readable from the start.
 pub struct Written {
     file: SpooledTempFile,
     bytes: u64,
 }
 
 impl Output {
-    /// One that is in memory, however long it gets up to its bound.
+    /// Creates an output that stays in memory, up to `bytes_max` bytes.
     pub fn in_memory(bytes_max: u64) -> Self {
         Self::new(bytes_max, None, SpooledTempFile::new(usize::MAX))
     }
 
-    /// One that goes to a file in this folder once it is longer than `memory_bytes_max`.
-    pub fn in_folder(folder: impl Into<PathBuf>, bytes_max: u64, memory_bytes_max: usize) -> Self {
-        let folder = folder.into();
-        let file = SpooledTempFile::new_in(memory_bytes_max, &folder);
-        Self::new(bytes_max, Some(folder), file)
+    /// Creates an output that spills to a file in the given directory once it exceeds `memory_bytes_max`.
+    pub fn in_folder(dir: impl Into<PathBuf>, bytes_max: u64, memory_bytes_max: usize) -> Self {
+        let dir = dir.into();
+        let file = SpooledTempFile::new_in(memory_bytes_max, &dir);
+        Self::new(bytes_max, Some(dir), file)
     }
 
-    fn new(bytes_max: u64, folder: Option<PathBuf>, file: SpooledTempFile) -> Self {
-        let kept = Mutex::new(Kept { file, bytes: 0, looked_at: 0, failure: None });
-        Self(Arc::new(Shared { bytes_max, folder, kept, failed: Notify::new() }))
+    fn new(bytes_max: u64, dir: Option<PathBuf>, file: SpooledTempFile) -> Self {
+        let buffer = Mutex::new(OutputBuffer { file, bytes: 0, bytes_at_last_disk_check: 0, failure: None });
+        Self(Arc::new(Shared { bytes_max, spill_dir: dir, buffer, failed: Notify::new() }))
     }
 
-    /// Why it is not all that was written, where that is so.
+    /// Returns the reason why the output is incomplete, if it is.
     pub fn failure(&self) -> Option<OutputError> {
-        lock(&self.0.kept).failure.clone()
+        lock(&self.0.buffer).failure.clone()
     }
 
-    /// Done once there is a failure.
+    /// Waits until a write fails.
     pub(crate) async fn failed(&self) {
         self.0.failed.notified().await;
     }
 
-    /// All that was written. A guest that is still being ended writes no more to it.
+    /// Returns everything that was written. Further writes, by a guest that is still being terminated, fail.
     pub fn finish(&self) -> Result<Written, OutputError> {
-        let mut kept = lock(&self.0.kept);
-        let over = OutputError::NotKept("its run is over".to_owned());
-        if let Some(failure) = kept.failure.replace(over) {
+        let mut buffer = lock(&self.0.buffer);
+        let finished = OutputError::NotKept("the run has already finished".to_owned());
+        if let Some(failure) = buffer.failure.replace(finished) {
             return Err(failure);
         }
-        let mut file = std::mem::replace(&mut kept.file, SpooledTempFile::new(0));
+        let mut file = std::mem::replace(&mut buffer.file, SpooledTempFile::new(0));
         file.rewind().map_err(|e| OutputError::NotKept(e.to_string()))?;
-        Ok(Written { file, bytes: kept.bytes })
+        Ok(Written { file, bytes: buffer.bytes })
     }
 
-    /// Writes to a file where it is long: programs run on threads of their own, which may wait for
-    /// the disk.
+    /// Appends `bytes`. This may block on file I/O, which is acceptable because programs run on dedicated
+    /// threads.
     fn append(&self, bytes: &[u8]) -> Result<(), OutputError> {
-        let mut kept = lock(&self.0.kept);
-        if let Some(failure) = &kept.failure {
+        let mut buffer = lock(&self.0.buffer);
+        if let Some(failure) = &buffer.failure {
             return Err(failure.clone());
         }
-        let written = self.write(&mut kept, bytes);
+        let written = self.write(&mut buffer, bytes);
         if let Err(failure) = &written {
-            kept.failure = Some(failure.clone());
-            // Nobody reads a part of it: its place on the disk is free again.
-            kept.file = SpooledTempFile::new(0);
+            buffer.failure = Some(failure.clone());
+            // Partial output is never read, so free its disk space.
+            buffer.file = SpooledTempFile::new(0);
             self.0.failed.notify_one();
         }
         written
     }
 
-    fn write(&self, kept: &mut Kept, bytes: &[u8]) -> Result<(), OutputError> {
-        let total = kept.bytes.saturating_add(bytes.len() as u64);
+    fn write(&self, buffer: &mut OutputBuffer, bytes: &[u8]) -> Result<(), OutputError> {
+        let total = buffer.bytes.saturating_add(bytes.len() as u64);
         if total > self.0.bytes_max {
             return Err(OutputError::TooLong { bytes_max: self.0.bytes_max });
         }
-        if let Some(folder) = self.0.folder.as_ref().filter(|_| total - kept.looked_at >= DISK_STEP_BYTES) {
-            kept.looked_at = total;
-            let disk = rustix::fs::statvfs(folder).map_err(|e| OutputError::NotKept(e.to_string()))?;
+        if let Some(dir) = self
+            .0
+            .spill_dir
+            .as_ref()
+            .filter(|_| total - buffer.bytes_at_last_disk_check >= DISK_CHECK_INTERVAL_BYTES)
+        {
+            buffer.bytes_at_last_disk_check = total;
+            let disk = rustix::fs::statvfs(dir).map_err(|e| OutputError::NotKept(e.to_string()))?;
             if disk.f_bavail.saturating_mul(disk.f_frsize) < limit::DISK_LEFT_BYTES_MIN {
                 let min = limit::DISK_LEFT_BYTES_MIN >> 20;
-                return Err(OutputError::NotKept(format!("its node's disk has less than {min} MiB left")));
+                return Err(OutputError::NotKept(format!(
+                    "the node has less than {min} MiB of free disk space"
+                )));
             }
         }
-        kept.file.write_all(bytes).map_err(|e| OutputError::NotKept(e.to_string()))?;
-        kept.bytes = total;
+        buffer.file.write_all(bytes).map_err(|e| OutputError::NotKept(e.to_string()))?;
+        buffer.bytes = total;
         Ok(())
     }
 }
 
-/// The disk is looked at each time that an output has grown by so much.
-const DISK_STEP_BYTES: u64 = 16 << 20;
-/// A guest may write so much at a time.
+/// Number of bytes written between checks of free disk space.
+const DISK_CHECK_INTERVAL_BYTES: u64 = 16 << 20;
+/// Maximum size of a single write by a guest.
 const WRITE_BYTES_MAX: usize = 64 << 10;
 
 impl Written {
-    /// How long it is.
+    /// Returns the length in bytes.
     pub fn len(&self) -> u64 {
         self.bytes
     }
 
-    /// Whether nothing was written.
+    /// Returns whether nothing was written.
     pub fn is_empty(&self) -> bool {
         self.bytes == 0
     }
 
-    /// All of it in memory.
+    /// Reads the entire output into memory.
     pub fn into_bytes(self) -> io::Result<Bytes> {
         match self.file.into_inner() {
             SpooledData::InMemory(cursor) => Ok(cursor.into_inner().into()),
@@ -178,7 +185,7 @@ impl Written {
 }
 
 impl Default for Written {
-    /// Nothing.
+    /// Returns an empty output.
     fn default() -> Self {
         Self { file: SpooledTempFile::new(0), bytes: 0 }
     }
@@ -210,7 +217,7 @@ struct Writer(Output);
 
 impl OutputStream for Writer {
     fn write(&mut self, bytes: Bytes) -> StreamResult<()> {
-        // An error would be for the guest to look at, and it may not.
+        // Trap, because the guest might ignore an error.
         self.0.append(&bytes).map_err(|failure| StreamError::Trap(failure.into()))
     }
 

@@ -4,20 +4,21 @@ use super::output::Output;
 use bytes::Bytes;
 use wasmtime_wasi::cli::StdinStream;
 
-/// What one run is given.
+/// The arguments, environment and input of one program run.
 #[derive(Debug, Clone, Default)]
 pub struct Program {
-    /// Arguments, the program's name first.
+    /// Command-line arguments, starting with the program's name.
     pub args: Vec<String>,
-    /// Variables beside those of the service.
+    /// Environment variables in addition to those of the service.
     pub env: Vec<(String, String)>,
     /// Standard input.
     pub stdin: Bytes,
-    /// Bytes of standard output, and of standard error, beyond which it is ended.
+    /// Maximum size in bytes of standard output and of standard error. A program that exceeds it is
+    /// terminated.
     pub output_max: usize,
 }
 
-/// A run as its instance sees it, whichever version of WASI it was built for.
+/// The arguments and standard streams passed to a program's instance, for any WASI version.
 pub(crate) struct Streams {
     pub program: Program,
     pub stdin: Box<dyn StdinStream + Sync>,

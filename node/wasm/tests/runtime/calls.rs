@@ -1,13 +1,13 @@
-//! Calling functions by name, in WAVE and encoded.
+//! Tests calling functions by name, with WAVE and with encoded values.
 
-use crate::support::{ECHO, LIMITS, SECOND, bench, guest, text};
+use crate::support::{ECHO, LIMITS, SECOND, bench, guest, wat_component};
 use orbweave_wasm::CallError;
 use std::time::Duration;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_function_is_called_in_wave() {
     let bench = bench();
-    let service = bench.serve(&text("echo", ECHO), LIMITS).await;
+    let service = bench.serve(&wat_component("echo", ECHO), LIMITS).await;
     assert_eq!(service.call("echo", "\"sea watch\"", SECOND).await.unwrap(), "\"sea watch\"");
     assert_eq!(service.call("add", "40, 2", SECOND).await.unwrap(), "42");
     assert_eq!(service.call("numbers", "[1, 65535]", SECOND).await.unwrap(), "[1, 65535]");
@@ -17,7 +17,7 @@ async fn a_function_is_called_in_wave() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_function_is_called_with_encoded_values() {
     let bench = bench();
-    let service = bench.serve(&text("echo", ECHO), LIMITS).await;
+    let service = bench.serve(&wat_component("echo", ECHO), LIMITS).await;
     let add = service.resolve("add").unwrap();
     assert_eq!(service.call_encoded(add, &[40, 2], SECOND).await.unwrap(), [42]);
     let echo = service.resolve("echo").unwrap();
@@ -33,15 +33,15 @@ async fn a_function_is_called_with_encoded_values() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_argument_that_does_not_fit_is_named() {
+async fn error_identifies_the_mismatched_argument() {
     let bench = bench();
-    let service = bench.serve(&text("echo", ECHO), LIMITS).await;
+    let service = bench.serve(&wat_component("echo", ECHO), LIMITS).await;
     for (function, arguments, expected) in [
-        ("add", "1", "(a: u32, b: u32): 1 are given"),
-        ("add", "1, -2", "parameter b is no u32"),
-        ("add", "1, 2, 3", "3 are given"),
+        ("add", "1", "(a: u32, b: u32): wrong number of arguments (1)"),
+        ("add", "1, -2", "parameter b is not a valid u32"),
+        ("add", "1, 2, 3", "wrong number of arguments (3)"),
         ("echo", "world", "double quotes"),
-        ("echo", "\"open", "do not fit (text: string)"),
+        ("echo", "\"open", "do not match (text: string)"),
     ] {
         let error = service.call(function, arguments, SECOND).await.unwrap_err();
         assert!(matches!(error, CallError::BadArguments(_)));
@@ -52,9 +52,9 @@ async fn an_argument_that_does_not_fit_is_named() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_unknown_function_is_answered_with_those_there_are() {
+async fn unknown_function_error_lists_the_available_functions() {
     let bench = bench();
-    let service = bench.serve(&text("echo", ECHO), LIMITS).await;
+    let service = bench.serve(&wat_component("echo", ECHO), LIMITS).await;
     let error = service.call("ekko", "", SECOND).await.unwrap_err().to_string();
     assert!(error.contains("no function \"ekko\"") && error.contains("echo"), "{error}");
 }
@@ -71,9 +71,9 @@ const TWO_INTERFACES: &str = r#"
 )"#;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_function_goes_by_every_name_that_means_it_alone() {
+async fn function_resolves_by_every_unambiguous_name() {
     let bench = bench();
-    let service = bench.serve(&text("two", TWO_INTERFACES), LIMITS).await;
+    let service = bench.serve(&wat_component("two", TWO_INTERFACES), LIMITS).await;
     for name in [
         "demo:pkg/left@1.2.0.get",
         "demo:pkg/left@1.2.0#get",
@@ -91,20 +91,20 @@ async fn a_function_goes_by_every_name_that_means_it_alone() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_trap_ends_its_call_and_nothing_else() {
+async fn trap_fails_only_its_own_call() {
     let bench = bench();
-    let service = bench.serve(&text("echo", ECHO), LIMITS).await;
+    let service = bench.serve(&wat_component("echo", ECHO), LIMITS).await;
     let error = service.call("fail", "", SECOND).await.unwrap_err();
     assert!(matches!(&error, CallError::Trapped(why) if why.contains("unreachable")), "{error}");
     assert_eq!(service.call("add", "1, 1", SECOND).await.unwrap(), "2");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_call_that_outlasts_its_first_slice_is_answered_all_the_same() {
+async fn call_that_exceeds_its_first_slice_still_completes() {
     const MANY: u32 = 200_000_000;
     let bench = bench();
-    let service = bench.serve(&text("echo", ECHO), LIMITS).await;
-    // The first is begun at once and starts anew; the next go straight to a fiber.
+    let service = bench.serve(&wat_component("echo", ECHO), LIMITS).await;
+    // The first call starts inline and is restarted. The following calls go straight to a fiber.
     for to in [MANY, 1, MANY, 2, MANY] {
         assert_eq!(service.call("count", &to.to_string(), 10 * SECOND).await.unwrap(), to.to_string());
     }
@@ -112,7 +112,7 @@ async fn a_call_that_outlasts_its_first_slice_is_answered_all_the_same() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_error_of_the_interface_is_an_answer() {
+async fn interface_level_error_is_returned_as_a_result() {
     let bench = bench();
     let service = bench.serve(&guest("greeter"), LIMITS).await;
     assert!(!service.exports().http);

@@ -1,7 +1,7 @@
-//! Components with tasks of their own: services and programs of WASI 0.3, which import 0.2 beside
-//! it, and functions of any interface that are async.
+//! Tests components with concurrent tasks: WASI 0.3 services and programs that also import 0.2, and async
+//! functions of any interface.
 
-use crate::support::{LIMITS, SECOND, bench, built, lines, text, verified};
+use crate::support::{LIMITS, SECOND, bench, built_guest, capture_log, verified, wat_component};
 use bytes::Bytes;
 use futures::StreamExt;
 use http::{Request, Response, StatusCode};
@@ -17,7 +17,7 @@ type Frame = http_body::Frame<Bytes>;
 
 async fn service(bench: &crate::support::Bench) -> Service {
     let env = vec![("GREETING".to_owned(), "Ahoy".to_owned())];
-    let component = verified("serve-async", built("serve-async"));
+    let component = verified("serve-async", built_guest("serve-async"));
     bench.serve_with(&component, LIMITS, env, Arc::new(|_| {})).await
 }
 
@@ -30,7 +30,7 @@ async fn read(response: Response<Body>) -> Result<Bytes, BodyError> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_service_of_wasi_0_3_answers_with_its_environment_of_0_2() {
+async fn wasi_0_3_service_reads_its_environment_through_0_2() {
     let bench = bench();
     let service = service(&bench).await;
     assert!(service.exports().http && !service.exports().program);
@@ -39,11 +39,11 @@ async fn a_service_of_wasi_0_3_answers_with_its_environment_of_0_2() {
         assert_eq!(response.status(), StatusCode::OK);
         assert_eq!(read(response).await.unwrap(), "Ahoy from test.mesh/harbour");
     }
-    quiet(&service).await;
+    wait_until_idle(&service).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_body_streams_through_both_ways_whether_the_guest_touches_it_or_not() {
+async fn body_streams_in_both_directions_whether_copied_or_forwarded() {
     let bench = bench();
     let service = service(&bench).await;
     let sent = Bytes::from((0..5 << 20).map(|n| n as u8).collect::<Vec<_>>());
@@ -52,30 +52,30 @@ async fn a_body_streams_through_both_ways_whether_the_guest_touches_it_or_not() 
         let response = service.http(request, 9 * SECOND).await.unwrap();
         assert!(read(response).await.unwrap() == sent, "{path}");
     }
-    quiet(&service).await;
+    wait_until_idle(&service).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_body_flows_piece_by_piece_and_breaks_off_at_its_deadline() {
+async fn body_streams_in_chunks_and_is_aborted_at_the_deadline() {
     let bench = bench();
     let service = service(&bench).await;
     let (sender, receiver) = tokio::sync::mpsc::channel::<Bytes>(1);
-    let pieces = futures::stream::unfold(receiver, |mut receiver| async {
-        let piece = receiver.recv().await?;
-        Some((Ok::<_, Infallible>(Frame::data(piece)), receiver))
+    let chunks = futures::stream::unfold(receiver, |mut receiver| async {
+        let chunk = receiver.recv().await?;
+        Some((Ok::<_, Infallible>(Frame::data(chunk)), receiver))
     });
-    let request = Request::post("/echo").header("host", "h").body(StreamBody::new(pieces)).unwrap();
+    let request = Request::post("/echo").header("host", "h").body(StreamBody::new(chunks)).unwrap();
     let mut body = service.http(request, SECOND).await.unwrap().into_body();
-    for piece in ["one", "two", "three"] {
-        sender.send(piece.into()).await.unwrap();
-        assert_eq!(body.frame().await.unwrap().unwrap().into_data().unwrap(), piece);
+    for chunk in ["one", "two", "three"] {
+        sender.send(chunk.into()).await.unwrap();
+        assert_eq!(body.frame().await.unwrap().unwrap().into_data().unwrap(), chunk);
     }
     assert_eq!(body.frame().await.unwrap().unwrap_err(), BodyError(CallError::DeadlineExceeded));
     assert!(body.frame().await.is_none());
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_response_that_nobody_reads_any_more_stops_its_guest() {
+async fn dropping_a_response_stops_its_guest() {
     let bench = bench();
     let service = service(&bench).await;
     let first = futures::stream::iter([Ok::<_, Infallible>(Frame::data(Bytes::from_static(b"begun")))]);
@@ -84,33 +84,33 @@ async fn a_response_that_nobody_reads_any_more_stops_its_guest() {
     let response = service.http(request, 9 * SECOND).await.unwrap();
     assert_eq!(service.outstanding(), 1);
     drop(response);
-    quiet(&service).await;
+    wait_until_idle(&service).await;
 }
 
-/// Its guests have ended, long before their deadline.
-async fn quiet(service: &Service) {
-    let begun = Instant::now();
+/// Waits until all guests have exited, and asserts that they did so long before their deadline.
+async fn wait_until_idle(service: &Service) {
+    let start = Instant::now();
     while service.outstanding() > 0 {
         tokio::task::yield_now().await;
     }
-    assert!(begun.elapsed() < 3 * SECOND, "{:?}", begun.elapsed());
+    assert!(start.elapsed() < 3 * SECOND, "{:?}", start.elapsed());
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_guest_that_fails_before_it_answers_is_an_error_that_says_how() {
+async fn guest_failure_before_the_response_returns_the_matching_error() {
     let bench = bench();
     let service = service(&bench).await;
     for (path, expected) in [("/refuse", "refused"), ("/trap", "trapped"), ("/spin", "deadline-exceeded")] {
-        let begun = Instant::now();
+        let start = Instant::now();
         let error = service.http(get(path), SECOND / 2).await.err().unwrap();
         assert_eq!(error.code(), expected, "{path}: {error}");
-        assert!(begun.elapsed() < 3 * SECOND, "{path}: {:?}", begun.elapsed());
+        assert!(start.elapsed() < 3 * SECOND, "{path}: {:?}", start.elapsed());
     }
     assert_eq!(read(service.http(get("/"), SECOND).await.unwrap()).await.unwrap(), "Ahoy from test.mesh/");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_response_stands_if_it_is_whole_though_its_guest_is_gone_before_it_is_read() {
+async fn complete_response_is_readable_after_its_guest_has_exited() {
     let bench = bench();
     let service = service(&bench).await;
     for then in ["exit0", "exit1", "trap"] {
@@ -118,7 +118,7 @@ async fn a_response_stands_if_it_is_whole_though_its_guest_is_gone_before_it_is_
             for body in ["whole", "half"] {
                 let path = format!("/as-asked?bytes=8&body={body}&then={then}{length}");
                 let response = service.http(get(&path), 9 * SECOND).await.unwrap();
-                quiet(&service).await;
+                wait_until_idle(&service).await;
                 let read = read(response).await;
                 assert_eq!(
                     read.as_ref().ok().map(Bytes::len),
@@ -130,10 +130,10 @@ async fn a_response_stands_if_it_is_whole_though_its_guest_is_gone_before_it_is_
     }
 }
 
-/// An HTTP server adds headers of its own to a response, and fails where the map of names is full.
+/// The HTTP server adds its own headers to a response, and would fail if the header map were full.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_guest_cannot_set_so_many_headers_that_none_can_be_added() {
-    // Each takes more than 64 bytes of what the headers of one response may take.
+async fn guest_cannot_fill_the_header_map() {
+    // Each header uses more than 64 bytes of the response's header size limit.
     const NAMES_MAX: usize = limit::HEADER_BYTES_MAX / 64;
     let bench = bench();
     let response = service(&bench).await.http(get("/headers"), 5 * SECOND).await.unwrap();
@@ -149,9 +149,9 @@ fn program(args: &[&str], stdin: &[u8]) -> Program {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_program_of_wasi_0_3_reads_its_input_and_ends_with_its_status() {
+async fn wasi_0_3_program_reads_its_input_and_returns_its_exit_status() {
     let bench = bench();
-    let service = bench.serve(&verified("run-async", built("run-async")), LIMITS).await;
+    let service = bench.serve(&verified("run-async", built_guest("run-async")), LIMITS).await;
     assert!(service.exports().program && !service.exports().http);
     let input = vec![7; 1_000_000];
     let runs = (0..20).map(|n| service.run(program(&[], &input[..n * 50_000]), 5 * SECOND));
@@ -167,19 +167,19 @@ async fn a_program_of_wasi_0_3_reads_its_input_and_ends_with_its_status() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_a_guest_prints_through_a_stream_is_logged() {
+async fn output_written_to_a_stream_is_logged() {
     let bench = bench();
-    let (sink, kept) = lines();
-    let component = verified("serve-async", built("serve-async"));
+    let (sink, log) = capture_log();
+    let component = verified("serve-async", built_guest("serve-async"));
     let service = bench.serve_with(&component, LIMITS, Vec::new(), sink).await;
     read(service.http(get("/print"), SECOND).await.unwrap()).await.unwrap();
-    // What it begins last without an end comes with its end.
-    quiet(&service).await;
-    let kept = kept.lock().unwrap();
-    assert_eq!(kept.iter().map(|line| line.text.as_str()).collect::<Vec<_>>(), ["one", "two"]);
+    // The last, unterminated line is flushed when the guest exits.
+    wait_until_idle(&service).await;
+    let log = log.lock().unwrap();
+    assert_eq!(log.iter().map(|line| line.text.as_str()).collect::<Vec<_>>(), ["one", "two"]);
 }
 
-/// Asks `shop:prices/lookup` for a price, which is async as it is itself, and doubles it.
+/// A component whose async `total` calls the async `price` of `shop:prices/lookup` and doubles the result.
 const TOTAL: &str = r#"
 (component
   (import "shop:prices/lookup@1.2.0" (instance $prices
@@ -191,7 +191,7 @@ const TOTAL: &str = r#"
   (core instance $i (instantiate $m (with "" (instance (export "price" (func $price))))))
   (func (export "total") async (param "item" u32) (result u32) (canon lift (core func $i "total"))))"#;
 
-/// A price: three times the number of the item.
+/// A component whose `price` returns three times the item number.
 const PRICE: &str = r#"
 (component
   (core module $m
@@ -199,7 +199,7 @@ const PRICE: &str = r#"
   (core instance $i (instantiate $m))
   (func (export "price") async (param "item" u32) (result u32) (canon lift (core func $i "price"))))"#;
 
-/// Asks another service while its caller waits, in the same task.
+/// A link handler that calls another service within the caller's task.
 struct Prices(Service);
 
 impl Answer for Prices {
@@ -214,11 +214,11 @@ impl Answer for Prices {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_async_function_is_called_by_name_and_answers_that_of_another_component() {
+async fn async_function_is_callable_by_name_and_over_a_link() {
     let bench = bench();
-    let prices = bench.serve(&text("prices", PRICE), LIMITS).await;
+    let prices = bench.serve(&wat_component("prices", PRICE), LIMITS).await;
     assert_eq!(prices.call("price", "7", SECOND).await.unwrap(), "21");
-    let loaded = bench.runtime.load(&text("total", TOTAL)).await.unwrap();
+    let loaded = bench.runtime.load(&wat_component("total", TOTAL)).await.unwrap();
     let links = [Link { import: "shop:prices/lookup".into(), answer: Arc::new(Prices(prices)) }];
     let surroundings = Surroundings { links: &links, ..Surroundings::default() };
     let service =

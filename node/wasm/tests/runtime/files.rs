@@ -1,6 +1,6 @@
-//! Files of guests that toolchains made: a program in C, a service in Rust, and a program of WASI 0.3.
+//! Tests file access by guests from real toolchains: a C program, a Rust service, and a WASI 0.3 program.
 
-use crate::support::{Bench, LIMITS, SECOND, bench, built, verified};
+use crate::support::{Bench, LIMITS, SECOND, bench, built_guest, verified};
 use bytes::Bytes;
 use http::Request;
 use http_body_util::{BodyExt, Full};
@@ -12,13 +12,13 @@ use std::sync::Arc;
 
 const MIB: u64 = 1 << 20;
 
-/// What a manifest grants.
-struct Granted {
+/// The file access that a manifest grants.
+struct GrantedFiles {
     mounts: Arc<Mounts>,
     space: Arc<FileSpace>,
 }
 
-impl Files for Granted {
+impl Files for GrantedFiles {
     fn mounts(&self) -> Arc<Mounts> {
         Arc::clone(&self.mounts)
     }
@@ -28,10 +28,10 @@ impl Files for Granted {
     }
 }
 
-/// One of the guests in `components/toolchains/dist`.
-fn toolchain(name: &str) -> Vec<u8> {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../components/toolchains/dist");
-    std::fs::read(folder.join(format!("{name}.wasm"))).unwrap()
+/// Reads a guest from `components/toolchains/dist`.
+fn toolchain_guest(name: &str) -> Vec<u8> {
+    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../components/toolchains/dist");
+    std::fs::read(dir.join(format!("{name}.wasm"))).unwrap()
 }
 
 fn with_assets(wasm: &[u8]) -> Component {
@@ -51,7 +51,7 @@ fn mounts(scratch: &[&str], assets: &[&str]) -> Mounts {
 async fn start(bench: &Bench, component: &Component, mounts: Mounts, space: &Arc<FileSpace>) -> Service {
     let loaded = bench.runtime.load(component).await.unwrap();
     let mut bindings = HostBindings::default();
-    let granted = Granted { mounts: Arc::new(mounts), space: Arc::clone(space) };
+    let granted = GrantedFiles { mounts: Arc::new(mounts), space: Arc::clone(space) };
     bindings.providers.files = Some(Arc::new(granted));
     let service = bench.runtime.start_with(&loaded, LIMITS, Vec::new(), Arc::new(|_| {}), bindings).unwrap();
     service.unpack().await.unwrap();
@@ -68,7 +68,7 @@ async fn run(service: &Service, args: &[&str]) -> String {
     String::from_utf8(ended.unwrap().stdout.to_vec()).unwrap()
 }
 
-async fn ask(service: &Service, method: &str, path: &str, body: &str) -> (u16, String) {
+async fn send_request(service: &Service, method: &str, path: &str, body: &str) -> (u16, String) {
     let request = Request::builder().method(method).uri(path).header("host", "files.mesh");
     let request = request.body(Full::new(Bytes::copy_from_slice(body.as_bytes()))).unwrap();
     let response = service.http(request, 9 * SECOND).await.unwrap();
@@ -77,93 +77,94 @@ async fn ask(service: &Service, method: &str, path: &str, body: &str) -> (u16, S
     (status, String::from_utf8_lossy(&body).into_owned())
 }
 
-/// Waits until the folder has so many entries: they are removed by a thread of their own.
-async fn left(folder: &Path, expected: usize) {
-    let count = || std::fs::read_dir(folder).map_or(0, Iterator::count);
+/// Waits until the directory has `expected` entries. Entries are removed by a background thread.
+async fn wait_for_entry_count(dir: &Path, expected: usize) {
+    let count = || std::fs::read_dir(dir).map_or(0, Iterator::count);
     let gone = async {
         while count() != expected {
             tokio::time::sleep(SECOND / 100).await;
         }
     };
-    tokio::time::timeout(9 * SECOND, gone).await.unwrap_or_else(|_| panic!("{} are left", count()));
+    tokio::time::timeout(9 * SECOND, gone).await.unwrap_or_else(|_| panic!("{} entries remain", count()));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn instances_of_a_replica_share_a_scratch_folder_and_another_replica_sees_nothing_of_it() {
+async fn scratch_dir_is_shared_within_a_replica_and_isolated_between_replicas() {
     let bench = bench();
-    let (space, component) = (space(&bench), with_assets(&toolchain("rust-files")));
+    let (space, component) = (space(&bench), with_assets(&toolchain_guest("rust-files")));
     let granted = || mounts(&["/tmp"], &["/assets"]);
     let one = start(&bench, &component, granted(), &space).await;
     let other = start(&bench, &component, granted(), &space).await;
-    assert_eq!(ask(&one, "PUT", "/tmp/a", "kept").await, (200, String::new()));
-    assert_eq!(ask(&one, "GET", "/tmp/a", "").await, (200, "kept".to_owned()));
-    assert_eq!(ask(&other, "GET", "/tmp/a", "").await.0, 404);
+    assert_eq!(send_request(&one, "PUT", "/tmp/a", "kept").await, (200, String::new()));
+    assert_eq!(send_request(&one, "GET", "/tmp/a", "").await, (200, "kept".to_owned()));
+    assert_eq!(send_request(&other, "GET", "/tmp/a", "").await.0, 404);
     for replica in [&one, &other] {
-        assert_eq!(ask(replica, "GET", "/assets/logo.txt", "").await, (200, "a logo".to_owned()));
-        assert_eq!(ask(replica, "PUT", "/assets/logo.txt", "mine").await.0, 403);
-        assert_eq!(ask(replica, "DELETE", "/assets/logo.txt", "").await.0, 403);
+        assert_eq!(send_request(replica, "GET", "/assets/logo.txt", "").await, (200, "a logo".to_owned()));
+        assert_eq!(send_request(replica, "PUT", "/assets/logo.txt", "mine").await.0, 403);
+        assert_eq!(send_request(replica, "DELETE", "/assets/logo.txt", "").await.0, 403);
     }
-    // Two scratch folders, and the assets once for both.
-    let folder = bench.cache.path().join("files");
-    left(&folder, 3).await;
+    // Two scratch directories, and one shared copy of the assets.
+    let dir = bench.cache.path().join("files");
+    wait_for_entry_count(&dir, 3).await;
     drop((one, other));
-    left(&folder, 0).await;
+    wait_for_entry_count(&dir, 0).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_service_is_told_that_its_scratch_folder_is_full_and_has_room_again_after_it_deleted() {
+async fn full_scratch_dir_rejects_writes_until_files_are_deleted() {
     let bench = bench();
-    let component = verified("files", toolchain("rust-files"));
+    let component = verified("files", toolchain_guest("rust-files"));
     let service = start(&bench, &component, mounts(&["/tmp"], &[]), &space(&bench)).await;
     let half = "x".repeat(600 << 10);
-    assert_eq!(ask(&service, "PUT", "/tmp/a", &half).await.0, 200);
-    assert_eq!(ask(&service, "PUT", "/tmp/b", &half).await.0, 507);
+    assert_eq!(send_request(&service, "PUT", "/tmp/a", &half).await.0, 200);
+    assert_eq!(send_request(&service, "PUT", "/tmp/b", &half).await.0, 507);
     for file in ["/tmp/a", "/tmp/b"] {
-        assert_eq!(ask(&service, "DELETE", file, "").await.0, 200);
+        assert_eq!(send_request(&service, "DELETE", file, "").await.0, 200);
     }
-    assert_eq!(ask(&service, "PUT", "/tmp/c", &half).await.0, 200);
+    assert_eq!(send_request(&service, "PUT", "/tmp/c", &half).await.0, 200);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn each_run_of_a_program_has_an_empty_scratch_folder_that_it_cannot_leave() {
+async fn each_run_gets_a_fresh_scratch_dir_that_it_cannot_escape() {
     let bench = bench();
-    let component = with_assets(&toolchain("c-files"));
+    let component = with_assets(&toolchain_guest("c-files"));
     let granted = mounts(&["/tmp", "/data"], &["/assets", "/data/seed.txt"]);
     let service = start(&bench, &component, granted, &space(&bench)).await;
-    let said = run(&service, &["put", "/tmp/a", "one", "add", "/tmp/a", " two", "get", "/tmp/a"]).await;
-    assert_eq!(said, "done\ndone\none two\n");
+    let output = run(&service, &["put", "/tmp/a", "one", "add", "/tmp/a", " two", "get", "/tmp/a"]).await;
+    assert_eq!(output, "done\ndone\none two\n");
     assert_eq!(run(&service, &["get", "/tmp/a", "list", "/tmp"]).await, "No such file or directory\n\n");
-    // What lies in a scratch folder is copied there at each start.
+    // Assets inside a scratch directory are copied there for each run.
     let change = ["get", "/data/seed.txt", "put", "/data/seed.txt", "mine", "get", "/data/seed.txt"];
     for _ in 0..2 {
         assert_eq!(run(&service, &change).await, "a seed\ndone\nmine\n");
     }
-    // Neither links nor `..` nor absolute paths lead out.
+    // Symlinks, `..` and absolute paths cannot escape.
     let secret = bench.cache.path().join("secret");
     std::fs::write(&secret, "secret").unwrap();
     let out = ["link", "../../../secret", "/tmp/up", "get", "/tmp/up", "get", "/tmp/../../../secret"];
     let absolute = ["get", secret.to_str().unwrap(), "put", "/etc/out", "x", "put", "/out", "x"];
-    for said in [run(&service, &out).await, run(&service, &absolute).await] {
-        assert!(!said.contains("secret") && !said.lines().skip(1).any(|line| line == "done"), "{said}");
+    for output in [run(&service, &out).await, run(&service, &absolute).await] {
+        assert!(!output.contains("secret") && !output.lines().skip(1).any(|line| line == "done"), "{output}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_program_fills_its_scratch_folder_and_no_more_of_the_disk() {
+async fn program_cannot_write_more_than_its_scratch_limit() {
     let bench = bench();
-    let component = verified("files", toolchain("c-files"));
+    let component = verified("files", toolchain_guest("c-files"));
     let service = start(&bench, &component, mounts(&["/tmp"], &[]), &space(&bench)).await;
-    let said = run(&service, &["fill", "/tmp/a", "9000000", "remove", "/tmp/a", "put", "/tmp/b", "x"]).await;
-    let (written, rest) = said.split_once(" bytes: ").unwrap();
+    let output =
+        run(&service, &["fill", "/tmp/a", "9000000", "remove", "/tmp/a", "put", "/tmp/b", "x"]).await;
+    let (written, rest) = output.split_once(" bytes: ").unwrap();
     assert_eq!(rest, "No space left on device\ndone\ndone\n");
     let written = written.parse::<u64>().unwrap();
     assert!((MIB * 9 / 10..=MIB).contains(&written), "{written}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn guests_of_wasi_0_3_have_the_same_files_and_bounds() {
+async fn wasi_0_3_guests_have_the_same_files_and_limits() {
     let bench = bench();
-    let (space, component) = (space(&bench), with_assets(&built("run-async")));
+    let (space, component) = (space(&bench), with_assets(&built_guest("run-async")));
     let service = start(&bench, &component, mounts(&["/data"], &["/data"]), &space).await;
     assert_eq!(run(&service, &["get", "seed.txt"]).await, "Ok(\"a seed\")");
     assert_eq!(run(&service, &["add", "seed.txt", "!"]).await, "Ok(())");
@@ -176,13 +177,13 @@ async fn guests_of_wasi_0_3_have_the_same_files_and_bounds() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn without_a_grant_there_is_no_folder_and_the_code_is_compiled_once_for_all_assets() {
+async fn no_directory_exists_without_a_grant_and_assets_do_not_cause_recompilation() {
     let bench = bench();
-    let plain = verified("files", toolchain("c-files"));
+    let plain = verified("files", toolchain_guest("c-files"));
     let service = bench.serve(&plain, LIMITS).await;
-    let said = run(&service, &["put", "/tmp/a", "x", "get", "/assets/logo.txt"]).await;
-    assert!(!said.contains("done") && !said.contains("a logo"), "{said}");
-    let loaded = bench.runtime.load(&with_assets(&toolchain("c-files"))).await.unwrap();
+    let output = run(&service, &["put", "/tmp/a", "x", "get", "/assets/logo.txt"]).await;
+    assert!(!output.contains("done") && !output.contains("a logo"), "{output}");
+    let loaded = bench.runtime.load(&with_assets(&toolchain_guest("c-files"))).await.unwrap();
     assert!(loaded.from_cache());
     assert_ne!(loaded.hash(), bench.runtime.load(&plain).await.unwrap().hash());
 }

@@ -1,6 +1,6 @@
-//! What a component needs of others, told from its bytes and when it starts.
+//! Tests the detection of unmet imports, from a component's bytes and at start-up.
 
-use crate::support::{LIMITS, bench, built, text, verified};
+use crate::support::{LIMITS, bench, built_guest, verified, wat_component};
 use orbweave_wasm::{ImportsError, Lacking, StartError, unmet_imports};
 use std::fmt::Write;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ fn unmet(wat: &str) -> Vec<(String, Lacking)> {
 }
 
 #[test]
-fn each_import_that_no_node_answers_is_named_with_what_it_lacks() {
+fn each_unmet_import_is_reported_with_its_missing_requirement() {
     let function = r#"(instance (export "f" (func)))"#;
     let resource = r#"(instance (export "r" (type (sub resource))) (export "f" (func)))"#;
     let wat = format!(
@@ -49,8 +49,8 @@ fn each_import_that_no_node_answers_is_named_with_what_it_lacks() {
 }
 
 #[test]
-fn an_import_of_types_alone_needs_nobody() {
-    // The second interface names a resource of the first; only the first defines one.
+fn type_only_import_needs_no_implementation() {
+    // `uses` only refers to the resource that `defines` declares.
     let wat = r#"
     (component
       (import "demo:pkg/types@1.0.0" (instance
@@ -66,36 +66,36 @@ fn an_import_of_types_alone_needs_nobody() {
 }
 
 #[test]
-fn a_deployment_answers_by_links_and_by_being_exclusive() {
+fn links_and_exclusive_work_satisfy_imports() {
     let wat = r#"
     (component
       (import "shop:prices/lookup@1.2.0" (instance (export "f" (func))))
       (import "wasi:keyvalue/atomics@0.2.0-draft" (instance (export "f" (func)))))"#;
     let imports = unmet_imports(&wat::parse_str(wat).unwrap()).unwrap();
-    let left = |links: &[&str], exclusive| {
+    let still_unmet = |links: &[&str], exclusive| {
         let unmet = imports.iter().filter(|import| !import.is_answered(links.iter().copied(), exclusive));
         unmet.map(ToString::to_string).collect::<Vec<_>>()
     };
     assert_eq!(
-        left(&[], false),
+        still_unmet(&[], false),
         [
             "shop:prices/lookup@1.2.0 (nothing is linked to it: see `links` in the manifest)",
-            "wasi:keyvalue/atomics@0.2.0-draft (the manifest names no store: say `uses: { keyvalue: { default: \
-             memory } }` in it, or make the work exclusive)",
+            "wasi:keyvalue/atomics@0.2.0-draft (the manifest names no store: add `uses: { keyvalue: { \
+             default: memory } }`, or make the work exclusive)",
         ]
     );
-    assert_eq!(left(&["shop:prices/lookup"], true), [""; 0]);
-    assert_eq!(left(&["shop:prices/lookup@1.2.0", "shop:prices/lookup@1.3.0"], true), [""; 0]);
-    assert_eq!(left(&["shop:prices/lookup@1.3.0", "shop:prices"], true).len(), 1);
+    assert_eq!(still_unmet(&["shop:prices/lookup"], true), [""; 0]);
+    assert_eq!(still_unmet(&["shop:prices/lookup@1.2.0", "shop:prices/lookup@1.3.0"], true), [""; 0]);
+    assert_eq!(still_unmet(&["shop:prices/lookup@1.3.0", "shop:prices"], true).len(), 1);
 }
 
 #[test]
-fn what_is_no_component_or_asks_for_too_much_is_refused() {
+fn invalid_component_or_too_many_imports_is_rejected() {
     assert_eq!(unmet_imports(b"\0asm\x01\0\0\0"), Err(ImportsError::CoreModule));
     for broken in [&b""[..], b"<html>", b"\0asm\x0d\0\x01\0\x0a\x7f", b"\0asm\x0d\0\x01\0\x01\x7f"] {
         assert!(matches!(unmet_imports(broken), Err(ImportsError::Malformed(_))), "{broken:?}");
     }
-    // Types in types in types: a reader that followed them would leave its stack.
+    // Deeply nested types, which would overflow the stack of a recursive reader.
     let mut nested = b"\0asm\x0d\0\x01\0\x07\x80\x80\x80\x01\x01".to_vec();
     nested.resize(nested.len() + (1 << 21) - 1, 0);
     let (header, types) = nested.split_at_mut(14);
@@ -111,7 +111,7 @@ fn what_is_no_component_or_asks_for_too_much_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_the_bytes_say_is_what_the_start_says() {
+async fn static_check_and_start_report_the_same_unmet_imports() {
     let bench = bench();
     let wat = r#"
     (component
@@ -119,7 +119,7 @@ async fn what_the_bytes_say_is_what_the_start_says() {
       (import "wasi:sockets/tcp@0.1.0" (instance (export "f" (func))))
       (import "demo:pkg/thing@1.0.0" (instance (export "f" (func))))
       (import "demo:pkg/none@1.0.0" (instance)))"#;
-    let component = text("greedy", wat);
+    let component = wat_component("greedy", wat);
     let loaded = bench.runtime.load(&component).await.unwrap();
     let error = bench.runtime.start(&loaded, LIMITS, Vec::new(), Arc::new(|_| {})).err().unwrap();
     let StartError::MissingImports { missing, .. } = &error else { panic!("{error}") };
@@ -129,10 +129,10 @@ async fn what_the_bytes_say_is_what_the_start_says() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn everything_that_the_worlds_of_wasi_name_is_linked() {
+async fn all_interfaces_of_the_wasi_worlds_are_linked() {
     let bench = bench();
     for name in ["all-of-0.2", "all-of-0.3"] {
-        let component = verified(name, built(name));
+        let component = verified(name, built_guest(name));
         assert_eq!(unmet_imports(component.bytes()).unwrap(), [], "{name}");
         bench.serve(&component, LIMITS).await;
     }

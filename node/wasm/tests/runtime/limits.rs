@@ -1,6 +1,6 @@
-//! Guests that take more than they may, and their neighbours.
+//! Tests guests that exceed their limits, and their effect on other services.
 
-use crate::support::{ECHO, LIMITS, SECOND, bench, text};
+use crate::support::{ECHO, LIMITS, SECOND, bench, wat_component};
 use orbweave_wasm::{CallError, InstanceLimits, Service};
 use std::time::{Duration, Instant};
 
@@ -9,62 +9,62 @@ const SHORT: Duration = Duration::from_millis(200);
 #[tokio::test(flavor = "multi_thread")]
 async fn an_endless_loop_is_stopped_at_the_callers_deadline() {
     let bench = bench();
-    let service = bench.serve(&text("echo", ECHO), LIMITS).await;
-    let begun = Instant::now();
+    let service = bench.serve(&wat_component("echo", ECHO), LIMITS).await;
+    let start = Instant::now();
     assert_eq!(service.call("spin", "", SHORT).await, Err(CallError::DeadlineExceeded));
-    assert!(begun.elapsed() >= SHORT && begun.elapsed() < 10 * SHORT, "{:?}", begun.elapsed());
+    assert!(start.elapsed() >= SHORT && start.elapsed() < 10 * SHORT, "{:?}", start.elapsed());
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_endless_loop_is_stopped_at_the_services_own_limit() {
     let bench = bench();
     let limits = InstanceLimits { call_time: SHORT, ..LIMITS };
-    let service = bench.serve(&text("echo", ECHO), limits).await;
+    let service = bench.serve(&wat_component("echo", ECHO), limits).await;
     assert_eq!(service.call("spin", "", 60 * SECOND).await, Err(CallError::DeadlineExceeded));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_endless_appetite_for_memory_is_stopped_at_its_limit() {
+async fn unbounded_allocation_is_stopped_at_the_memory_limit() {
     let bench = bench();
-    let service = bench.serve(&text("echo", ECHO), LIMITS).await;
+    let service = bench.serve(&wat_component("echo", ECHO), LIMITS).await;
     let error = service.call("gobble", "", 5 * SECOND).await.unwrap_err();
     assert_eq!(error, CallError::OutOfMemory { limit_bytes: 64 << 20 });
     assert_eq!(service.call("add", "1, 1", SECOND).await.unwrap(), "2");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_call_that_finds_no_turn_before_its_deadline_is_refused() {
+async fn call_without_a_permit_by_its_deadline_is_refused() {
     let bench = bench();
     let limits = InstanceLimits { concurrent: 1, ..LIMITS };
-    let service = bench.serve(&text("echo", ECHO), limits).await;
+    let service = bench.serve(&wat_component("echo", ECHO), limits).await;
     let busy = tokio::spawn({
         let service = service.clone();
         async move { service.call("spin", "", SECOND).await }
     });
-    // Until the other one has its turn, this one gets it.
+    // These calls succeed until the spinning call has acquired the only permit.
     let refused = loop {
         match service.call("add", "1, 1", SHORT).await {
-            Ok(_) => assert!(!busy.is_finished(), "nobody was refused while the other one ran"),
+            Ok(_) => assert!(!busy.is_finished(), "no call was refused while the spinning call ran"),
             Err(error) => break error,
         }
     };
     assert_eq!(refused, CallError::NoCapacity);
-    // The one that waits long enough gets its turn.
+    // A call that waits long enough gets the permit.
     assert_eq!(service.call("add", "1, 1", 5 * SECOND).await.unwrap(), "2");
     assert_eq!(busy.await.unwrap(), Err(CallError::DeadlineExceeded));
-    quiet(&service).await;
+    wait_until_idle(&service).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_service_that_is_ended_ends_its_calls_and_takes_no_more() {
+async fn stopped_service_aborts_its_calls_and_accepts_no_more() {
     let bench = bench();
     let limits = InstanceLimits { concurrent: 1, ..LIMITS };
-    let service = bench.serve(&text("echo", ECHO), limits).await;
+    let service = bench.serve(&wat_component("echo", ECHO), limits).await;
     let busy = tokio::spawn({
         let service = service.clone();
         async move { service.call("spin", "", 60 * SECOND).await }
     });
-    // Once it has its turn, nobody else gets one.
+    // Wait until the spinning call holds the only permit.
     while service.call("add", "1, 1", SHORT).await.is_ok() {}
     service.end();
     let ended = busy.await.unwrap().unwrap_err();
@@ -74,10 +74,10 @@ async fn a_service_that_is_ended_ends_its_calls_and_takes_no_more() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn callers_that_give_up_leak_no_turn() {
+async fn cancelled_calls_do_not_leak_permits() {
     let bench = bench();
     let limits = InstanceLimits { concurrent: 2, ..LIMITS };
-    let service = bench.serve(&text("echo", ECHO), limits).await;
+    let service = bench.serve(&wat_component("echo", ECHO), limits).await;
     for _ in 0..20 {
         for wait in [Duration::from_micros(100), Duration::from_millis(5)] {
             let calls = (0..4).map(|_| service.call("spin", "", 60 * SECOND));
@@ -85,22 +85,23 @@ async fn callers_that_give_up_leak_no_turn() {
         }
     }
     assert_eq!(service.call("add", "1, 1", SECOND).await.unwrap(), "2");
-    quiet(&service).await;
+    wait_until_idle(&service).await;
 }
 
-/// A loop that was given up in the middle of its slice goes at the end of it.
-async fn quiet(service: &Service) {
+/// Waits until no call is outstanding. A loop that is cancelled during its time slice stops at the end of the
+/// slice.
+async fn wait_until_idle(service: &Service) {
     while service.outstanding() > 0 {
         tokio::task::yield_now().await;
     }
 }
 
-async fn p99_of(neighbour: &Service, calls: usize) -> Duration {
+async fn measure_p99(neighbour: &Service, calls: usize) -> Duration {
     let mut times = Vec::with_capacity(calls);
     for _ in 0..calls {
-        let begun = Instant::now();
+        let start = Instant::now();
         assert_eq!(neighbour.call("add", "1, 1", SECOND).await.unwrap(), "2");
-        times.push(begun.elapsed());
+        times.push(start.elapsed());
         tokio::time::sleep(Duration::from_micros(500)).await;
     }
     times.sort();
@@ -108,20 +109,20 @@ async fn p99_of(neighbour: &Service, calls: usize) -> Duration {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn neighbours_of_endless_loops_answer_without_an_error() {
+async fn other_services_stay_responsive_next_to_endless_loops() {
     let bench = bench();
-    let neighbour = bench.serve(&text("echo", ECHO), LIMITS).await;
-    let noisy = bench.serve(&text("noisy", ECHO), InstanceLimits { concurrent: 8, ..LIMITS }).await;
-    let calm = p99_of(&neighbour, 1_000).await;
+    let neighbour = bench.serve(&wat_component("echo", ECHO), LIMITS).await;
+    let noisy = bench.serve(&wat_component("noisy", ECHO), InstanceLimits { concurrent: 8, ..LIMITS }).await;
+    let baseline = measure_p99(&neighbour, 1_000).await;
     let loops = tokio::spawn(async move {
         let calls = (0..8).map(|_| noisy.call("spin", "", 4 * SECOND));
         futures::future::join_all(calls).await
     });
-    let beside = p99_of(&neighbour, 1_000).await;
+    let contended = measure_p99(&neighbour, 1_000).await;
     for ended in loops.await.unwrap() {
         assert_eq!(ended, Err(CallError::DeadlineExceeded));
     }
-    // Judged loosely here, where other tests run beside: docs/PERFORMANCE.md has the figures.
-    println!("p99 alone {calm:?}, beside eight loops {beside:?}");
-    assert!(beside < Duration::from_millis(50), "{beside:?}");
+    // The limit is loose because other tests run concurrently. See docs/PERFORMANCE.md for measurements.
+    println!("p99 alone {baseline:?}, with eight endless loops {contended:?}");
+    assert!(contended < Duration::from_millis(50), "{contended:?}");
 }

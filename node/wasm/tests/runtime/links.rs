@@ -1,11 +1,11 @@
-//! Imports that another workload answers.
+//! Tests imports that are linked to another workload.
 
-use crate::support::{LIMITS, SECOND, bench, text};
+use crate::support::{LIMITS, SECOND, bench, wat_component};
 use orbweave_wasm::{Answer, Answered, CallError, Link, StartError, Surroundings};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-/// Asks `shop:prices/lookup` for a price, and for one that may fail.
+/// A component that calls `shop:prices/lookup`: the infallible `price` and the fallible `offer`.
 const SHOP: &str = r#"
 (component
   (import "shop:prices/lookup@1.2.0" (instance $prices
@@ -37,34 +37,37 @@ const SHOP: &str = r#"
     (canon lift (core func $i "ask") (memory $libc "memory") (realloc (func $libc "realloc"))))
 )"#;
 
-type Asked = Arc<Mutex<Vec<(String, Vec<u8>)>>>;
+type RecordedCalls = Arc<Mutex<Vec<(String, Vec<u8>)>>>;
 
-/// Says this to whatever it is asked.
-struct Says(Result<Vec<u8>, String>, Asked);
+/// A link handler that records each call and returns a fixed response.
+struct FixedResponse(Result<Vec<u8>, String>, RecordedCalls);
 
-impl Answer for Says {
+impl Answer for FixedResponse {
     fn call(&self, function: String, params: Vec<u8>, within: Duration) -> Answered {
-        assert!(within <= SECOND, "the caller waits no longer: {within:?}");
+        assert!(within <= SECOND, "the timeout exceeds the caller's: {within:?}");
         self.1.lock().unwrap().push((function, params));
-        let answer = self.0.clone();
+        let response = self.0.clone();
         Box::pin(async move {
             tokio::time::sleep(Duration::from_millis(2)).await;
-            answer
+            response
         })
     }
 }
 
-fn links(import: &str, answer: Result<Vec<u8>, String>) -> (Vec<Link>, Asked) {
-    let asked = Asked::default();
-    (vec![Link { import: import.into(), answer: Arc::new(Says(answer, Arc::clone(&asked))) }], asked)
+fn links(import: &str, response: Result<Vec<u8>, String>) -> (Vec<Link>, RecordedCalls) {
+    let calls = RecordedCalls::default();
+    (
+        vec![Link { import: import.into(), answer: Arc::new(FixedResponse(response, Arc::clone(&calls))) }],
+        calls,
+    )
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_import_is_answered_by_whom_it_is_linked_to() {
+async fn import_is_served_by_its_link() {
     let bench = bench();
-    let loaded = bench.runtime.load(&text("shop", SHOP)).await.unwrap();
+    let loaded = bench.runtime.load(&wat_component("shop", SHOP)).await.unwrap();
     for import in ["shop:prices/lookup", "shop:prices/lookup@1.2.0"] {
-        let (links, asked) = links(import, Ok(vec![21]));
+        let (links, calls) = links(import, Ok(vec![21]));
         let service = bench
             .runtime
             .start_in(
@@ -76,14 +79,14 @@ async fn an_import_is_answered_by_whom_it_is_linked_to() {
             )
             .unwrap();
         assert_eq!(service.call("total", "7, 2", SECOND).await.unwrap(), "42");
-        assert_eq!(*asked.lock().unwrap(), [("shop:prices/lookup.price".to_owned(), vec![7])]);
+        assert_eq!(*calls.lock().unwrap(), [("shop:prices/lookup.price".to_owned(), vec![7])]);
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_gives_no_answer_is_an_error_of_the_interface_or_ends_the_call() {
+async fn failed_linked_call_returns_an_interface_error_or_traps() {
     let bench = bench();
-    let loaded = bench.runtime.load(&text("shop", SHOP)).await.unwrap();
+    let loaded = bench.runtime.load(&wat_component("shop", SHOP)).await.unwrap();
     let (links, _) = links("shop:prices/lookup", Err("no replica is alive".into()));
     let service = bench
         .runtime
@@ -95,16 +98,16 @@ async fn who_gives_no_answer_is_an_error_of_the_interface_or_ends_the_call() {
             Surroundings { links: &links, ..Surroundings::default() },
         )
         .unwrap();
-    let told = service.call("ask", "\"tea\"", SECOND).await.unwrap();
-    assert_eq!(told, "err(\"shop:prices/lookup.offer gave no answer: no replica is alive\")");
+    let result = service.call("ask", "\"tea\"", SECOND).await.unwrap();
+    assert_eq!(result, "err(\"the call to shop:prices/lookup.offer failed: no replica is alive\")");
     let error = service.call("total", "7, 2", SECOND).await.unwrap_err();
     assert!(matches!(&error, CallError::Trapped(why) if why.contains("no replica is alive")), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_answer_of_another_type_ends_the_call_and_nothing_else() {
+async fn response_of_the_wrong_type_traps_only_the_call() {
     let bench = bench();
-    let loaded = bench.runtime.load(&text("shop", SHOP)).await.unwrap();
+    let loaded = bench.runtime.load(&wat_component("shop", SHOP)).await.unwrap();
     let (links, _) = links("shop:prices/lookup", Ok(b"\x05other".to_vec()));
     let service = bench
         .runtime
@@ -121,9 +124,9 @@ async fn an_answer_of_another_type_ends_the_call_and_nothing_else() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_nobody_answers_does_not_start() {
+async fn component_with_an_unlinked_import_does_not_start() {
     let bench = bench();
-    let loaded = bench.runtime.load(&text("shop", SHOP)).await.unwrap();
+    let loaded = bench.runtime.load(&wat_component("shop", SHOP)).await.unwrap();
     let (links, _) = links("shop:stock/lookup", Ok(Vec::new()));
     let refused = bench.runtime.start_in(
         &loaded,
@@ -132,6 +135,6 @@ async fn what_nobody_answers_does_not_start() {
         Arc::new(|_| {}),
         Surroundings { links: &links, ..Surroundings::default() },
     );
-    let Err(StartError::MissingImports { missing, .. }) = refused else { panic!("it started") };
+    let Err(StartError::MissingImports { missing, .. }) = refused else { panic!("the component started") };
     assert!(missing[0].starts_with("shop:prices/lookup@1.2.0 (nothing is linked to it"), "{missing:?}");
 }

@@ -1,6 +1,5 @@
-//! The runtime on real components: text ones made for a test, and those of `components/dist`.
+//! Tests the runtime on real components: WAT written for a test, and those in `components/dist`.
 
-mod answers;
 mod calls;
 mod concurrent;
 mod data;
@@ -12,5 +11,6 @@ mod links;
 mod loading;
 mod messages;
 mod programs;
+mod responses;
 mod sockets;
 mod support;

@@ -1,4 +1,4 @@
-//! Programs run to their end, each with its own input and output.
+//! Tests running programs to completion, each with its own input and output.
 
 use crate::support::{LIMITS, SECOND, bench, guest};
 use bytes::Bytes;
@@ -14,7 +14,7 @@ fn program(args: &[&str], stdin: &[u8]) -> Program {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_program_reads_its_input_and_ends_with_what_it_wrote() {
+async fn program_reads_its_input_and_returns_its_output() {
     let bench = bench();
     let service = bench.serve(&guest("hash-input"), LIMITS).await;
     assert!(service.exports().program && !service.exports().http);
@@ -33,7 +33,7 @@ async fn a_program_reads_its_input_and_ends_with_what_it_wrote() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_program_that_fails_has_a_status_and_one_that_does_not_end_is_ended() {
+async fn failing_program_returns_a_status_and_endless_program_times_out() {
     let bench = bench();
     let short = InstanceLimits { call_time: Duration::from_millis(300), ..LIMITS };
     let service = bench.serve(&guest("hash-input"), short).await;
@@ -45,8 +45,8 @@ async fn a_program_that_fails_has_a_status_and_one_that_does_not_end_is_ended() 
     assert!(matches!(other, Err(CallError::NoSuchFunction(_))), "{other:?}");
 }
 
-/// What `write-output` writes: see its first lines.
-fn written(bytes: u64, kind: &str) -> Vec<u8> {
+/// Returns the bytes that the guest `write-output` writes, as described at the top of its source.
+fn expected_output(bytes: u64, kind: &str) -> Vec<u8> {
     let letter = |i: u64| b'a' + (i / 64 % 26) as u8;
     let byte = |i: u64| match kind {
         "lines" if (i + 1).is_multiple_of(64) => b'\n',
@@ -57,39 +57,42 @@ fn written(bytes: u64, kind: &str) -> Vec<u8> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_output_beyond_its_bound_fails_a_program_that_looks_at_no_error() {
+async fn oversized_output_fails_a_program_that_ignores_write_errors() {
     let bench = bench();
     let service = bench.serve(&guest("write-output"), LIMITS).await;
-    let run = |words: &str| {
-        let args = ["write-output"].into_iter().chain(words.split(' ')).map(str::to_owned).collect();
+    let run = |command: &str| {
+        let args = ["write-output"].into_iter().chain(command.split(' ')).map(str::to_owned).collect();
         service.run(Program { args, output_max: 100_000, ..Program::default() }, 5 * SECOND)
     };
     let ended = run("stdout 100000 bytes stderr 100000 flat").await.unwrap();
     assert_eq!(ended.status, 0);
-    assert!(ended.stdout == written(100_000, "bytes") && ended.stderr == written(100_000, "flat"));
+    assert!(
+        ended.stdout == expected_output(100_000, "bytes") && ended.stderr == expected_output(100_000, "flat")
+    );
     for (output, name) in [("stdout", "standard output"), ("stderr", "standard error")] {
-        // The other one is no longer than it may be, and nothing goes on behind it.
+        // The other output stays within its limit, and the program does not continue after the failed write.
         let failed = run(&format!("{output} 100001 lines stdout 10 flat")).await.unwrap_err().to_string();
         assert!(
-            failed.contains(&format!("its {name} is not whole, since it wrote more than the 100000 bytes"))
+            failed
+                .contains(&format!("the {name} is incomplete: the program wrote more than the 100000 bytes"))
         );
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_program_reads_and_writes_more_than_is_in_memory() {
-    let (bench, folder) = (bench(), tempfile::tempdir().unwrap());
+async fn program_streams_input_and_spills_output_to_disk() {
+    let (bench, dir) = (bench(), tempfile::tempdir().unwrap());
     let service = bench.serve(&guest("write-output"), LIMITS).await;
-    let output = || Output::in_folder(folder.path(), 40 << 20, 1 << 10);
+    let output = || Output::in_folder(dir.path(), 40 << 20, 1 << 10);
     let (stdout, stderr) = (output(), output());
     let args = ["write-output", "stdout", "20000000", "lines", "stderr", "5000", "bytes"].map(str::to_owned);
     let program = Program { args: args.to_vec(), ..Program::default() };
     let stdio = Stdio::new(Bytes::new().into(), stdout.clone(), stderr.clone());
     assert_eq!(service.run_with(program, stdio, 10 * SECOND).await, Ok(0));
-    assert!(stderr.finish().unwrap().into_bytes().unwrap() == written(5_000, "bytes"));
+    assert!(stderr.finish().unwrap().into_bytes().unwrap() == expected_output(5_000, "bytes"));
 
-    // What one wrote is what the next one reads, a piece at a time.
-    let (all, none) = (written(20_000_000, "lines"), Output::in_memory(0));
+    // Stream the first program's output into a second program.
+    let (all, none) = (expected_output(20_000_000, "lines"), Output::in_memory(0));
     let mut piped = stdout.finish().unwrap();
     assert_eq!(piped.len(), all.len() as u64);
     let mut bytes = Vec::new();

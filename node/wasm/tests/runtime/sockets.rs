@@ -1,18 +1,18 @@
-//! Sockets, which guests can make and with which they reach nobody.
+//! Tests that guests can create sockets but cannot reach any address by default.
 
-use crate::support::{Bench, LIMITS, SECOND, bench, built, verified};
+use crate::support::{Bench, LIMITS, SECOND, bench, built_guest, verified};
 use orbweave_wasm::{Program, Service, limit};
 use std::io::ErrorKind;
 use std::net::{TcpListener, UdpSocket};
 
-/// One guest for each version of WASI: they take the same arguments.
+/// One guest for each WASI version. Both take the same arguments.
 const GUESTS: [&str; 2] = ["try-sockets", "run-async"];
 
 async fn serve(bench: &Bench, guest: &str) -> Service {
-    bench.serve(&verified(guest, built(guest)), LIMITS).await
+    bench.serve(&verified(guest, built_guest(guest)), LIMITS).await
 }
 
-async fn told(service: &Service, args: &[&str]) -> String {
+async fn run_for_stdout(service: &Service, args: &[&str]) -> String {
     let args = ["guest"].iter().chain(args).map(|&arg| arg.to_owned()).collect();
     let program = Program { args, output_max: 1 << 10, ..Program::default() };
     let ended = service.run(program, 5 * SECOND).await.unwrap();
@@ -36,23 +36,26 @@ async fn a_guest_is_denied_every_address_and_nothing_is_sent() {
             (["look-up", "localhost"], "PermanentResolverFailure"),
         ];
         for (args, error) in denied {
-            let told = told(&service, &args).await;
-            // One guest writes the case as Rust does, the other as WIT does.
-            let written = told.replace('-', "").to_lowercase();
-            assert!(written.contains(&error.to_lowercase()), "{guest} {args:?}: {told}");
+            let output = run_for_stdout(&service, &args).await;
+            // One guest prints the error in Rust style, the other in WIT style.
+            let normalized = output.replace('-', "").to_lowercase();
+            assert!(normalized.contains(&error.to_lowercase()), "{guest} {args:?}: {output}");
         }
     }
-    // On loopback what was sent before is there: the guests have ended.
+    // The guests have exited, so anything that they sent over loopback would have arrived.
     assert_eq!(listener.accept().unwrap_err().kind(), ErrorKind::WouldBlock);
     assert_eq!(receiver.recv(&mut [0; 16]).unwrap_err().kind(), ErrorKind::WouldBlock);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn guests_cannot_take_all_files_of_the_node_by_sockets() {
+async fn guest_sockets_cannot_exhaust_the_nodes_file_descriptors() {
     let bench = bench();
     let service = serve(&bench, "try-sockets").await;
-    // The second time they are free again.
+    // The second run shows that the permits were released.
     for _ in 0..2 {
-        assert_eq!(told(&service, &["make", "1000"]).await, limit::SOCKETS_PER_CALL_MAX.to_string());
+        assert_eq!(
+            run_for_stdout(&service, &["make", "1000"]).await,
+            limit::SOCKETS_PER_CALL_MAX.to_string()
+        );
     }
 }

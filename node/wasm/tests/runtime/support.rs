@@ -1,4 +1,4 @@
-//! A runtime in a directory of its own, and components that went through verification.
+//! Test helpers: a runtime with its own cache directory, and verified components.
 
 use orbweave_model::{Hash, Wall};
 use orbweave_trust::{
@@ -13,8 +13,8 @@ use std::time::Duration;
 pub const SECOND: Duration = Duration::from_secs(1);
 pub const NOW: Wall = Wall(1_800_000_000_000);
 
-/// The example beside this test, which cargo builds with it. For a bench it builds none, so a
-/// bench is its own compile child.
+/// Returns the path of the `compile-child` example, which cargo builds with the tests. Cargo builds no
+/// examples for benchmarks, so a benchmark acts as its own compiler process.
 pub fn compiler() -> PathBuf {
     if std::env::args().any(|argument| argument == "--bench") {
         return "/proc/self/exe".into();
@@ -67,14 +67,14 @@ impl Bench {
     }
 }
 
-/// Keeps the lines of a service.
-pub fn lines() -> (LogSink, Arc<Mutex<Vec<LogLine>>>) {
-    let kept = Arc::new(Mutex::new(Vec::new()));
-    let sink = Arc::clone(&kept);
-    (Arc::new(move |line| sink.lock().unwrap().push(line)), kept)
+/// Returns a log sink, and the lines that it captures.
+pub fn capture_log() -> (LogSink, Arc<Mutex<Vec<LogLine>>>) {
+    let captured = Arc::new(Mutex::new(Vec::new()));
+    let sink = Arc::clone(&captured);
+    (Arc::new(move |line| sink.lock().unwrap().push(line)), captured)
 }
 
-/// These bytes, released and verified.
+/// Signs a release for `wasm`, and returns the verified component.
 pub fn verified(name: &str, wasm: Vec<u8>) -> Component {
     let (root, publisher) = (SecretKey::from_bytes([1; 32]), SecretKey::from_bytes([2; 32]));
     let genesis = Genesis {
@@ -107,24 +107,24 @@ pub fn verified(name: &str, wasm: Vec<u8>) -> Component {
     release.check_component(wasm).unwrap()
 }
 
-/// A component in text.
-pub fn text(name: &str, wat: &str) -> Component {
+/// Builds a verified component from WAT source.
+pub fn wat_component(name: &str, wat: &str) -> Component {
     verified(name, wat::parse_str(wat).unwrap())
 }
 
-/// One of the guests that the repository ships built.
+/// Loads one of the prebuilt guests in `components/dist`.
 pub fn guest(name: &str) -> Component {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("../../components/dist/{name}.wasm"));
     verified(name, std::fs::read(&path).unwrap_or_else(|e| panic!("{}: {e}", path.display())))
 }
 
-/// One of the components that `tests/guests/build` makes.
-pub fn built(name: &str) -> Vec<u8> {
+/// Reads one of the components that `tests/guests/build` produces.
+pub fn built_guest(name: &str) -> Vec<u8> {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("../wasm/tests/guests/built/{name}.wasm"));
     std::fs::read(&path).unwrap_or_else(|e| panic!("{}: {e}", path.display()))
 }
 
-/// `echo: func(text: string) -> string` and others that give back what they get.
+/// A component with `echo: func(text: string) -> string` and other simple test functions.
 pub const ECHO: &str = r#"
 (component
   (core module $m

@@ -1,18 +1,18 @@
 //! `simnet`: runs scenarios and seeds against the production core, in virtual time.
 //!
-//! The library decides; this program has the clock, the files, the threads (one run a
-//! thread) and the terminal.
+//! The library contains the simulation logic. This program provides the clock, file access, threads (one run
+//! per thread) and terminal output.
 
 #[macro_use]
 mod print;
 
 mod emulate;
-mod one;
+mod multi_seed;
 mod plants;
 mod plot;
 mod read;
-mod several;
 mod shrinking;
+mod single_seed;
 mod source;
 mod swarm;
 mod threads;
@@ -21,15 +21,15 @@ mod wall;
 use clap::{Args, Parser, Subcommand};
 use orbweave_simnet::schedule::{Scenario, TIME_MAX_S};
 use orbweave_simnet::{FaultOptions, RunOptions};
-use source::{Mode, Source};
+use source::{Mode, ScenarioGenerator};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-/// A run allocates and frees millions of small messages and tree nodes in one thread.
+/// A faster allocator: a run allocates and frees millions of small messages and tree nodes in one thread.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// Many nodes against one another in virtual time, from one seed.
+/// Simulate many nodes in virtual time, deterministically from one seed.
 #[derive(Parser)]
 #[command(name = "simnet", version)]
 struct Cli {
@@ -41,19 +41,19 @@ struct Cli {
 enum Command {
     /// Run a scenario file
     Run(RunArguments),
-    /// Run a scenario file on real processes, and compare them with simulated ones
+    /// Run a scenario file on real processes, and compare the results with a simulation
     Emulate(emulate::Arguments),
-    /// Run a scenario that was printed by `shrink`, with its own seed
+    /// Run a scenario printed by `shrink`, with the seed that it contains
     Replay(ReplayArguments),
-    /// Run many seeds, each of which draws what goes wrong
+    /// Run many seeds, each with randomly generated faults
     Swarm(SwarmArguments),
-    /// Print what a seed draws as a scenario
+    /// Print the scenario that a seed generates
     Draw(SeedArguments),
-    /// Make a failing seed a short scenario
+    /// Reduce a failing seed to a short scenario
     Shrink(SeedArguments),
-    /// Run a scenario file and draw what happened
+    /// Run a scenario file and plot its timeline
     Plot(PlotArguments),
-    /// Plant known defects into the nodes and count the seeds until each is noticed
+    /// Inject known defects into the nodes and count the seeds needed to detect each
     Plants(plants::Arguments),
 }
 
@@ -61,17 +61,17 @@ enum Command {
 struct RunArguments {
     /// The scenario, in TOML
     file: PathBuf,
-    /// The seed; the file's own if none is given
+    /// The seed; defaults to the one in the file
     #[arg(long)]
     seed: Option<u64>,
-    /// Several seeds, as `0..20`: a line each, and then the worst figures of all
+    /// A range of seeds, such as `0..20`; prints each result, then the worst measurements of all
     #[arg(long, value_parser = read::seeds, conflicts_with_all = ["seed", "trace"])]
     seeds: Option<std::ops::Range<u64>>,
-    /// Of several seeds, runs at once; as many as there are processors if nothing is said
+    /// Number of concurrent runs with --seeds; defaults to the number of processors
     #[arg(long, requires = "seeds", value_parser = read::jobs)]
     jobs: Option<usize>,
     #[command(flatten)]
-    output: Output,
+    output: OutputArguments,
 }
 
 #[derive(Args)]
@@ -79,47 +79,47 @@ struct ReplayArguments {
     /// The scenario, in TOML
     file: PathBuf,
     #[command(flatten)]
-    output: Output,
+    output: OutputArguments,
 }
 
 #[derive(Args)]
 struct PlotArguments {
     /// The scenario, in TOML
     file: PathBuf,
-    /// The seed; the file's own if none is given
+    /// The seed; defaults to the one in the file
     #[arg(long)]
     seed: Option<u64>,
-    /// Where the picture goes
+    /// The SVG file to write
     #[arg(long, value_name = "FILE", default_value = "story.svg")]
     out: PathBuf,
 }
 
 #[derive(Args)]
-struct Output {
-    /// End with one line of JSON, and print nothing else
+struct OutputArguments {
+    /// Print only the result, as one line of JSON
     #[arg(long)]
     json: bool,
-    /// Write down what every node told, in order of time
+    /// Write the events of all nodes to this file, in chronological order
     #[arg(long, value_name = "FILE")]
     trace: Option<PathBuf>,
 }
 
 #[derive(Args)]
 struct SwarmArguments {
-    /// Which seeds, as `0..1000`: from the first, up to but without the last
+    /// The range of seeds, such as `0..1000`; the end is exclusive
     #[arg(long, value_parser = read::seeds)]
     seeds: std::ops::Range<u64>,
-    /// Runs at once; as many as there are processors if nothing is said
+    /// Number of concurrent runs; defaults to the number of processors
     #[arg(long, value_parser = read::jobs)]
     jobs: Option<usize>,
     /// End with one line of JSON
     #[arg(long)]
     json: bool,
-    /// Make each failing seed a short scenario, and print it
+    /// Reduce failing seeds to short scenarios, and print them
     #[arg(long)]
     shrink: bool,
     #[command(flatten)]
-    drawn: Drawn,
+    drawn: GenerationArguments,
 }
 
 #[derive(Args)]
@@ -128,30 +128,31 @@ struct SeedArguments {
     #[arg(long)]
     seed: u64,
     #[command(flatten)]
-    drawn: Drawn,
+    drawn: GenerationArguments,
 }
 
 #[derive(Args)]
-struct Drawn {
-    /// Nodes of each run
+struct GenerationArguments {
+    /// Number of nodes in each run
     #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     nodes: u32,
-    /// Seconds of faults; 600, or what the options say
+    /// Duration of the fault phase in seconds; defaults to the value in --options, or 600
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..=TIME_MAX_S))]
     faults_s: Option<u64>,
-    /// A file of fault options in TOML, in the place of the usual ones
+    /// A TOML file of fault options that replaces the defaults
     #[arg(long, value_name = "FILE")]
     options: Option<PathBuf>,
-    /// Draw NAT, broken pairs, relay crashes and address changes, and run path selection on every host
+    /// Generate NAT, broken pairs, relay crashes and address changes, and run path selection on every host
     #[arg(long)]
     paths: bool,
-    /// Draw joins, drains, permanent losses and revocations under key and object operations, on 3 to 6 nodes
+    /// Generate joins, drains, permanent losses and revocations during key and object operations, on 3 to 6
+    /// nodes
     #[arg(long, conflicts_with_all = ["paths", "nodes"])]
     stores: bool,
 }
 
-impl Drawn {
-    fn source(&self) -> Result<Source, String> {
+impl GenerationArguments {
+    fn generator(&self) -> Result<ScenarioGenerator, String> {
         let mut faults = self.options.as_deref().map_or(Ok(FaultOptions::default()), read::options)?;
         faults.faults_s = self.faults_s.unwrap_or(faults.faults_s);
         faults.check()?;
@@ -160,9 +161,9 @@ impl Drawn {
             (_, true) => Mode::Stores,
             _ => Mode::General,
         };
-        let source = Source { options: RunOptions { nodes: self.nodes, faults }, mode };
+        let source = ScenarioGenerator { options: RunOptions { nodes: self.nodes, faults }, mode };
         if self.paths {
-            let Scenario { schedule, paths, .. } = source.draw(0);
+            let Scenario { schedule, paths, .. } = source.generate(0);
             paths.map_or(Ok(()), |paths| paths.check(&schedule))?;
         }
         Ok(source)
@@ -172,27 +173,33 @@ impl Drawn {
 fn main() -> ExitCode {
     let outcome = match Cli::parse().command {
         Command::Run(RunArguments { file, seeds: Some(seeds), jobs, output, .. }) => {
-            several::run(&file, &seeds, jobs, output.json)
+            multi_seed::run(&file, &seeds, jobs, output.json)
         }
-        Command::Run(a) => one::run(&a.file, a.seed, a.output.json, a.output.trace.as_deref()),
+        Command::Run(a) => single_seed::run(&a.file, a.seed, a.output.json, a.output.trace.as_deref()),
         Command::Emulate(a) => emulate::run(&a),
-        Command::Replay(a) => one::run(&a.file, None, a.output.json, a.output.trace.as_deref()),
-        Command::Swarm(a) => a.drawn.source().and_then(|source| {
-            swarm::run(&swarm::Swarm { seeds: a.seeds, jobs: a.jobs, json: a.json, shrink: a.shrink, source })
+        Command::Replay(a) => single_seed::run(&a.file, None, a.output.json, a.output.trace.as_deref()),
+        Command::Swarm(a) => a.drawn.generator().and_then(|source| {
+            swarm::run(&swarm::Swarm {
+                seeds: a.seeds,
+                jobs: a.jobs,
+                json: a.json,
+                shrink: a.shrink,
+                generator: source,
+            })
         }),
-        Command::Draw(a) => a.drawn.source().map(|source| {
-            println!("{}", source.draw(a.seed).to_toml().trim_end());
+        Command::Draw(a) => a.drawn.generator().map(|source| {
+            println!("{}", source.generate(a.seed).to_toml().trim_end());
             true
         }),
-        Command::Shrink(a) => a.drawn.source().and_then(|source| shrinking::run(a.seed, &source)),
+        Command::Shrink(a) => a.drawn.generator().and_then(|source| shrinking::run(a.seed, &source)),
         Command::Plot(a) => plot::run(&a.file, a.seed, &a.out),
         Command::Plants(a) => plants::run(&a),
     };
     match outcome {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,
-        Err(words) => {
-            eprintln!("simnet: {words}");
+        Err(message) => {
+            eprintln!("simnet: {message}");
             ExitCode::from(2)
         }
     }

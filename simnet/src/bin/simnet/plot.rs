@@ -1,4 +1,4 @@
-//! `simnet plot`: one run as a picture.
+//! `simnet plot`: renders one run as an SVG timeline.
 
 use crate::read;
 use indicatif::{ProgressBar, ProgressStyle};
@@ -7,7 +7,7 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
-/// Runs a scenario and draws it; says whether all that must hold held.
+/// Runs and plots a scenario, and returns whether all checks passed.
 pub fn run(file: &Path, seed: Option<u64>, out: &Path) -> Result<bool, String> {
     let scenario = read::scenario(file)?;
     let schedule = &scenario.schedule;
@@ -17,7 +17,7 @@ pub fn run(file: &Path, seed: Option<u64>, out: &Path) -> Result<bool, String> {
     bar.enable_steady_tick(Duration::from_millis(100));
     let story = plot::story_of(Run::of_scenario(scenario, seed));
     bar.finish_and_clear();
-    fs::write(out, &story.svg).map_err(|e| format!("{} cannot be written: {e}", out.display()))?;
+    fs::write(out, &story.svg).map_err(|e| format!("cannot write {}: {e}", out.display()))?;
     for violation in &story.report.violations {
         println!("VIOLATION {violation}");
     }

@@ -1,21 +1,21 @@
-//! Standard output: whoever stopped reading, or a full disk, is no panic.
+//! Writes to standard output without panicking on a closed pipe or a full disk.
 
 use std::fmt::Arguments;
 use std::io::{ErrorKind, Write};
 use std::process;
 
-/// As the standard `println!`, but ends the program in order when nobody takes the line.
+/// Like the standard `println!`, but exits cleanly if the line cannot be written.
 macro_rules! println {
     ($($words:tt)*) => { $crate::print::line(format_args!($($words)*)) };
 }
 
-/// Writes a line.
-pub fn line(words: Arguments<'_>) {
-    if let Err(error) = writeln!(std::io::stdout().lock(), "{words}") {
+/// Writes a line to standard output. Exits with status 0 on a broken pipe, and 2 on any other error.
+pub fn line(args: Arguments<'_>) {
+    if let Err(error) = writeln!(std::io::stdout().lock(), "{args}") {
         if error.kind() == ErrorKind::BrokenPipe {
             process::exit(0);
         }
-        eprintln!("simnet: standard output cannot be written: {error}");
+        eprintln!("simnet: cannot write to standard output: {error}");
         process::exit(2);
     }
 }

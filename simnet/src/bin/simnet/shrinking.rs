@@ -1,13 +1,13 @@
-//! `simnet shrink`: a failing seed becomes a short scenario.
+//! `simnet shrink`: reduces a failing seed to a short scenario.
 
-use crate::source::Source;
+use crate::source::ScenarioGenerator;
 use indicatif::ProgressBar;
 use orbweave_simnet::schedule::Scenario;
 use orbweave_simnet::{Run, Schedule, shrink};
 
-/// Shrinks a failing seed and prints what is left; says that it did not fail if so.
-pub fn run(seed: u64, source: &Source) -> Result<bool, String> {
-    let mut tables = source.draw(seed);
+/// Shrinks a failing seed and prints the resulting scenario. Returns `true` if the seed does not fail.
+pub fn run(seed: u64, source: &ScenarioGenerator) -> Result<bool, String> {
+    let mut tables = source.generate(seed);
     let mut schedule = tables.schedule.clone();
     let first = Run::of_scenario(tables.clone(), seed).execute();
     let (Some(failure), Some(symptom)) = (first.failure(), first.symptom()) else {
@@ -15,7 +15,7 @@ pub fn run(seed: u64, source: &Source) -> Result<bool, String> {
         return Ok(true);
     };
     let fails = |schedule: &Schedule, tables: &Scenario| {
-        let report = Run::of_scenario(scenario(schedule, tables), seed).until_broken().execute();
+        let report = Run::of_scenario(build_scenario(schedule, tables), seed).until_broken().execute();
         report.symptom().as_ref() == Some(&symptom)
     };
     for k in (0..tables.paths.as_ref().map_or(0, |plan| plan.events.len())).rev() {
@@ -32,7 +32,7 @@ pub fn run(seed: u64, source: &Source) -> Result<bool, String> {
             tables = fewer;
         }
     }
-    // What came after the first violation did not cause it.
+    // Events after the first violation cannot have caused it.
     if let Some(at_ms) = first.violations.first().map(|v| v.at_ms).filter(|at| *at > 0) {
         let mut early = schedule.clone();
         early.events.retain(|event| event.at_ms <= at_ms);
@@ -54,10 +54,10 @@ pub fn run(seed: u64, source: &Source) -> Result<bool, String> {
         fails(candidate, &tables)
     });
     bar.finish_and_clear();
-    // Nothing but the search wants it to be well at once.
+    // The zero convergence timeout was only needed to speed up the search.
     small.converge_within_s = None;
     small.name = format!("seed-{seed}-{failure}");
-    let report = Run::of_scenario(scenario(&small, &tables), seed).execute();
+    let report = Run::of_scenario(build_scenario(&small, &tables), seed).execute();
     small.compact();
     println!("# Shrunk from seed {seed} in {runs} runs; {failure}:");
     for violation in report.violations.iter().take(3) {
@@ -66,12 +66,12 @@ pub fn run(seed: u64, source: &Source) -> Result<bool, String> {
     if let Some(why) = &report.unconverged {
         println!("# {}", why.replace('\n', " "));
     }
-    println!("{}", scenario(&small, &tables).to_toml());
+    println!("{}", build_scenario(&small, &tables).to_toml());
     Ok(false)
 }
 
-/// A schedule with the other tables of a scenario.
-fn scenario(schedule: &Schedule, tables: &Scenario) -> Scenario {
+/// Combines a schedule with the `[paths]` and `[data]` tables of another scenario.
+fn build_scenario(schedule: &Schedule, tables: &Scenario) -> Scenario {
     let (mut paths, mut data) = (tables.paths.clone(), tables.data.clone());
     paths.iter_mut().for_each(|plan| plan.retain_hosts_of(schedule));
     data.iter_mut().for_each(|plan| plan.retain_hosts_of(schedule));

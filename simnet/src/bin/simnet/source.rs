@@ -3,7 +3,7 @@
 use orbweave_simnet::schedule::Scenario;
 use orbweave_simnet::{RunOptions, Schedule};
 
-/// The kind of scenario that seeds draw.
+/// The kind of scenario that seeds generate.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Mode {
     General,
@@ -11,14 +11,14 @@ pub enum Mode {
     Stores,
 }
 
-/// The source of a seed's scenario.
-pub struct Source {
+/// Generator of a scenario from a seed.
+pub struct ScenarioGenerator {
     pub options: RunOptions,
     pub mode: Mode,
 }
 
-impl Source {
-    pub fn draw(&self, seed: u64) -> Scenario {
+impl ScenarioGenerator {
+    pub fn generate(&self, seed: u64) -> Scenario {
         let RunOptions { nodes, faults } = &self.options;
         match self.mode {
             Mode::General => Schedule::draw_with_messages(seed, *nodes, faults).into(),

@@ -1,6 +1,6 @@
-//! `simnet swarm`: many seeds, one run a thread.
+//! `simnet swarm`: runs many seeds, one run per thread.
 
-use crate::source::{Mode, Source};
+use crate::source::{Mode, ScenarioGenerator};
 use crate::{shrinking, threads, wall};
 use indicatif::{ProgressBar, ProgressStyle};
 use orbweave_simnet::run::{Coverage, Recovery};
@@ -11,27 +11,27 @@ use std::ops::Range;
 use std::sync::Mutex;
 use std::time::Duration;
 
-/// Failing seeds that are made short, at most.
+/// Maximum number of failing seeds to shrink.
 const SHRUNK_MAX: usize = 3;
-/// What is drawn from the usual options comes by everything in one seed of so many, at least.
-/// Fewer than a hundred seeds are not asked.
+/// With the default options, each kind of fault must occur in at least one of this many seeds. Not checked
+/// for fewer than `COVERAGE_SEEDS_MIN` seeds.
 const COVERED_ONE_IN: u64 = 20;
-const ASKED_FROM: u64 = 100;
+const COVERAGE_SEEDS_MIN: u64 = 100;
 
-/// What to run.
+/// Parameters of a swarm run.
 pub struct Swarm {
     pub seeds: Range<u64>,
     pub jobs: Option<usize>,
     pub json: bool,
     pub shrink: bool,
-    pub source: Source,
+    pub generator: ScenarioGenerator,
 }
 
 /// The last line of `--json`.
 #[derive(Serialize)]
-struct Line {
+struct JsonSummary {
     seeds: u64,
-    violations: Vec<Broken>,
+    violations: Vec<SeedViolation>,
     converged: bool,
     unconverged: Vec<Unconverged>,
     fault_coverage: BTreeMap<String, f64>,
@@ -39,7 +39,7 @@ struct Line {
 }
 
 #[derive(Serialize)]
-struct Broken {
+struct SeedViolation {
     seed: u64,
     checker: String,
     words: String,
@@ -51,154 +51,159 @@ struct Unconverged {
     why: String,
 }
 
-/// What all runs gave.
+/// Aggregated results of all runs.
 #[derive(Default)]
-struct Found {
-    broken: Vec<Broken>,
+struct SwarmResults {
+    violations: Vec<SeedViolation>,
     unconverged: Vec<Unconverged>,
-    /// In how many seeds each thing happened.
-    covered: BTreeMap<String, u64>,
+    /// Number of seeds in which each coverage item occurred.
+    coverage: BTreeMap<String, u64>,
     converged_ms: Vec<u64>,
     recovery_p99_ms: Vec<u64>,
     /// The longest recovery, and its seed.
-    slowest: Option<(Recovery, u64)>,
-    /// The longest time until all was well, and its seed.
-    latest: Option<(Duration, u64)>,
-    bytes: Vec<u64>,
-    /// Seconds of runs with paths in which surplus replicas were judged, and in which they were not.
-    judged_s: [u64; 2],
+    slowest_recovery: Option<(Recovery, u64)>,
+    /// The longest time to converge, and its seed.
+    slowest_convergence: Option<(Duration, u64)>,
+    bytes_per_node_s: Vec<u64>,
+    /// For runs with paths: seconds during which surplus replicas were checked, and seconds during which they
+    /// were not.
+    surplus_check_s: [u64; 2],
 }
 
-/// Runs the seeds; says whether all that must hold held in each.
+/// Runs the seeds and returns whether all checks passed in every run.
 pub fn run(swarm: &Swarm) -> Result<bool, String> {
-    let begin = wall::now();
+    let started_at = wall::now();
     let count = swarm.seeds.end - swarm.seeds.start;
     let bar = ProgressBar::new(count);
     if let Ok(style) = ProgressStyle::with_template("{bar:40} {pos}/{len} seeds, {eta} left {msg}") {
         bar.set_style(style);
     }
-    let found = Mutex::new(Found::default());
-    threads::each(swarm.jobs, swarm.seeds.clone(), |seed| {
-        let report = wall::measured(Run::of_scenario(swarm.source.draw(seed), seed));
+    let results = Mutex::new(SwarmResults::default());
+    threads::for_each_parallel(swarm.jobs, swarm.seeds.clone(), |seed| {
+        let report = wall::execute_measured(Run::of_scenario(swarm.generator.generate(seed), seed));
         if let Some(failure) = report.failure() {
-            bar.suspend(|| eprintln!("seed {seed}: {failure}: {}", words(&report)));
+            bar.suspend(|| eprintln!("seed {seed}: {failure}: {}", format_failure(&report)));
         }
-        if let Ok(mut found) = found.lock() {
-            found.add(&report);
+        if let Ok(mut results) = results.lock() {
+            results.add(&report);
         }
         bar.inc(1);
     });
     bar.finish_and_clear();
-    let mut found = found.into_inner().map_err(|_| "a thread of the swarm panicked".to_owned())?;
-    found.broken.sort_by_key(|broken| broken.seed);
-    found.unconverged.sort();
-    let Source { options, mode } = &swarm.source;
+    let mut results = results.into_inner().map_err(|_| "a thread of the swarm panicked".to_owned())?;
+    results.violations.sort_by_key(|violation| violation.seed);
+    results.unconverged.sort();
+    let ScenarioGenerator { options, mode } = &swarm.generator;
     let usual = FaultOptions { faults_s: options.faults.faults_s, ..FaultOptions::default() };
-    let rare = if count >= ASKED_FROM && options.faults == usual && *mode == Mode::General {
-        found.rare(count)
+    let rare = if count >= COVERAGE_SEEDS_MIN && options.faults == usual && *mode == Mode::General {
+        results.undercovered_items(count)
     } else {
         Vec::new()
     };
-    for what in &rare {
+    for item in &rare {
         eprintln!(
-            "{what} occurs in less than one of {COVERED_ONE_IN} seeds: what is drawn does not cover it"
+            "{item} occurs in fewer than one in {COVERED_ONE_IN} seeds: the generated scenarios do not \
+             cover it"
         );
     }
-    let fine = found.broken.is_empty() && found.unconverged.is_empty() && rare.is_empty();
+    let passed = results.violations.is_empty() && results.unconverged.is_empty() && rare.is_empty();
     if swarm.shrink {
-        let mut failing: Vec<u64> = found.broken.iter().map(|broken| broken.seed).collect();
-        failing.extend(found.unconverged.iter().map(|run| run.seed));
+        let mut failing: Vec<u64> = results.violations.iter().map(|violation| violation.seed).collect();
+        failing.extend(results.unconverged.iter().map(|run| run.seed));
         failing.sort_unstable();
         failing.dedup();
         for seed in failing.into_iter().take(SHRUNK_MAX) {
-            shrinking::run(seed, &swarm.source)?;
+            shrinking::run(seed, &swarm.generator)?;
         }
     }
-    let wall_s = wall::seconds_since(begin);
+    let wall_s = wall::seconds_since(started_at);
     if swarm.json {
-        let share = |(what, seeds): (&String, &u64)| {
-            (what.clone(), (*seeds as f64 / count as f64 * 1_000.0).round() / 1_000.0)
+        let share = |(item, seeds): (&String, &u64)| {
+            (item.clone(), (*seeds as f64 / count as f64 * 1_000.0).round() / 1_000.0)
         };
-        let line = Line {
+        let line = JsonSummary {
             seeds: count,
-            violations: found.broken,
-            converged: found.unconverged.is_empty(),
-            unconverged: found.unconverged,
-            fault_coverage: found.covered.iter().map(share).collect(),
+            violations: results.violations,
+            converged: results.unconverged.is_empty(),
+            unconverged: results.unconverged,
+            fault_coverage: results.coverage.iter().map(share).collect(),
             wall_s: (wall_s * 10.0).round() / 10.0,
         };
         println!("{}", serde_json::to_string(&line).map_err(|e| e.to_string())?);
     } else {
-        found.print(count, wall_s);
+        results.print(count, wall_s);
     }
-    Ok(fine)
+    Ok(passed)
 }
 
-fn words(report: &Report) -> String {
+fn format_failure(report: &Report) -> String {
     match (report.violations.first(), &report.unconverged) {
-        (Some(first), _) => format!("{first} ({} in all)", report.violations.len()),
+        (Some(first), _) => format!("{first} ({} in total)", report.violations.len()),
         (None, Some(why)) => why.clone(),
         (None, None) => String::new(),
     }
 }
 
-impl Found {
+impl SwarmResults {
     fn add(&mut self, report: &Report) {
         let seed = report.seed;
         for violation in &report.violations {
             let checker = violation.checker.to_owned();
-            self.broken.push(Broken { seed, checker, words: violation.to_string() });
+            self.violations.push(SeedViolation { seed, checker, words: violation.to_string() });
         }
         self.unconverged.extend(report.unconverged.clone().map(|why| Unconverged { seed, why }));
-        for what in report.coverage.0.keys() {
-            *self.covered.entry(what.clone()).or_default() += 1;
+        for item in report.coverage.0.keys() {
+            *self.coverage.entry(item.clone()).or_default() += 1;
         }
-        // What never occurred is listed too.
-        for what in Coverage::wanted().0.into_keys() {
-            self.covered.entry(what).or_default();
+        // Also list items that never occurred.
+        for item in Coverage::wanted().0.into_keys() {
+            self.coverage.entry(item).or_default();
         }
         self.converged_ms.extend(report.converged_after.map(|took| took.as_millis() as u64));
-        self.latest = self.latest.max(report.converged_after.map(|took| (took, seed)));
+        self.slowest_convergence =
+            self.slowest_convergence.max(report.converged_after.map(|took| (took, seed)));
         self.recovery_p99_ms.extend(report.recovery_ms.p99);
         let slowest = report.recoveries.iter().max().cloned().map(|recovery| (recovery, seed));
-        self.slowest = self.slowest.take().max(slowest);
-        for (sum, name) in self.judged_s.iter_mut().zip(["paths:seconds-judged", "paths:seconds-settling"]) {
+        self.slowest_recovery = self.slowest_recovery.take().max(slowest);
+        for (sum, name) in
+            self.surplus_check_s.iter_mut().zip(["paths:seconds-judged", "paths:seconds-settling"])
+        {
             *sum += report.coverage.0.get(name).unwrap_or(&0);
         }
-        self.bytes.push(report.bytes_per_node_s.land);
+        self.bytes_per_node_s.push(report.bytes_per_node_s.land);
     }
 
-    /// What too few of these seeds came by.
-    fn rare(&self, count: u64) -> Vec<String> {
-        let rare = self.covered.iter().filter(|(_, seeds)| **seeds * COVERED_ONE_IN < count);
-        rare.map(|(what, _)| what.clone()).collect()
+    /// Returns the coverage items that occurred in too few of the `count` seeds.
+    fn undercovered_items(&self, count: u64) -> Vec<String> {
+        let rare = self.coverage.iter().filter(|(_, seeds)| **seeds * COVERED_ONE_IN < count);
+        rare.map(|(item, _)| item.clone()).collect()
     }
 
     fn print(&mut self, count: u64, wall_s: f64) {
-        for (what, seeds) in &self.covered {
-            println!("{what:28} in {:5.1} % of the seeds", *seeds as f64 * 100.0 / count as f64);
+        for (item, seeds) in &self.coverage {
+            println!("{item:28} in {:5.1} % of the seeds", *seeds as f64 * 100.0 / count as f64);
         }
-        let spread = |what: &str, all: &mut Vec<u64>, unit: &str| {
+        let print_quantiles = |item: &str, all: &mut Vec<u64>, unit: &str| {
             all.sort_unstable();
             let at = |percent: usize| all.get(all.len() * percent / 100).or(all.last()).copied().unwrap_or(0);
-            println!("{what}: {} {unit} in the median, {} at p99, {} at most", at(50), at(99), at(100));
+            println!("{item}: {} {unit} (median), {} (p99), {} (max)", at(50), at(99), at(100));
         };
-        spread("all was well after healing", &mut self.converged_ms, "ms");
-        if let Some((_, seed)) = self.latest {
+        print_quantiles("time to converge after healing", &mut self.converged_ms, "ms");
+        if let Some((_, seed)) = self.slowest_convergence {
             println!("the slowest to converge: seed {seed}");
         }
-        spread("recovery at p99 of a seed", &mut self.recovery_p99_ms, "ms");
-        if let Some((Recovery { ms, slot, at_ms }, seed)) = &self.slowest {
-            println!("the slowest recovery: {slot} of seed {seed}, for {ms} ms from {at_ms} ms on");
+        print_quantiles("p99 recovery time per seed", &mut self.recovery_p99_ms, "ms");
+        if let Some((Recovery { ms, slot, at_ms }, seed)) = &self.slowest_recovery {
+            println!("the slowest recovery: {slot} in seed {seed}, {ms} ms starting at {at_ms} ms");
         }
-        spread("sent a node and second", &mut self.bytes, "bytes");
-        let [judged, settling] = self.judged_s;
-        if judged + settling > 0 {
-            println!("the link graph was connected and settled for {judged} of {} s", judged + settling);
+        print_quantiles("traffic per node per second", &mut self.bytes_per_node_s, "bytes");
+        let [checked, settling] = self.surplus_check_s;
+        if checked + settling > 0 {
+            println!("the link graph was connected and settled for {checked} of {} s", checked + settling);
         }
         println!(
             "{count} seeds in {wall_s:.1} s: {} violations, {} seeds did not converge; peak memory {} MiB",
-            self.broken.len(),
+            self.violations.len(),
             self.unconverged.len(),
             wall::peak_mib()
         );

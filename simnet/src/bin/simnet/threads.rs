@@ -1,11 +1,10 @@
-//! Work that is shared among threads: what `swarm`, `run --seeds` and `plants` have in common.
+//! Distributes tasks across threads, for `swarm`, `run --seeds` and `plants`.
 
 use std::sync::Mutex;
 use std::thread;
 
-/// Does the work of each task, several at once: `jobs`, or as many as there are processors.
-/// Tasks are begun in order.
-pub fn each<T: Send>(
+/// Calls `work` for each task on `jobs` threads (by default, one per processor). Tasks start in order.
+pub fn for_each_parallel<T: Send>(
     jobs: Option<usize>,
     tasks: impl IntoIterator<Item = T, IntoIter: Send>,
     work: impl Fn(T) + Sync,

@@ -1,39 +1,40 @@
-//! The clock and the memory of the program itself.
+//! Measures the real time and memory usage of this program.
 
 use orbweave_simnet::{Report, Run};
 use std::fs;
 use std::rc::Rc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-#[expect(clippy::disallowed_methods, reason = "it measures the program, and decides nothing")]
+#[expect(clippy::disallowed_methods, reason = "only measures the program; does not affect the simulation")]
 pub fn now() -> Instant {
     Instant::now()
 }
 
-#[expect(clippy::disallowed_methods, reason = "it measures the program, and decides nothing")]
-pub fn seconds_since(begin: Instant) -> f64 {
-    begin.elapsed().as_secs_f64()
+#[expect(clippy::disallowed_methods, reason = "only measures the program; does not affect the simulation")]
+pub fn seconds_since(start: Instant) -> f64 {
+    start.elapsed().as_secs_f64()
 }
 
-#[expect(clippy::disallowed_methods, reason = "it times real processes, and decides nothing")]
+#[expect(clippy::disallowed_methods, reason = "only times real processes; does not affect the simulation")]
 pub fn ms_since_1970() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64
 }
 
-#[expect(clippy::disallowed_methods, reason = "it times real processes, and decides nothing")]
+#[expect(clippy::disallowed_methods, reason = "only times real processes; does not affect the simulation")]
 pub fn sleep(time: Duration) {
     std::thread::sleep(time);
 }
 
-/// Runs it, and says what it took.
-pub fn measured(run: Run) -> Report {
-    let begin = now();
-    let mut report = run.timed_by(Rc::new(move || seconds_since(begin))).execute();
+/// Executes a run and returns its report, including real time and peak memory.
+pub fn execute_measured(run: Run) -> Report {
+    let start = now();
+    let mut report = run.timed_by(Rc::new(move || seconds_since(start))).execute();
     report.max_rss_mib = peak_mib();
     report
 }
 
-/// The most memory that this process had, where the system tells (Linux).
+/// Returns this process's peak resident memory in MiB, or 0 if the system does not report it (only Linux
+/// does).
 pub fn peak_mib() -> u64 {
     let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
     let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:"));

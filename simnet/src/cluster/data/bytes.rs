@@ -1,10 +1,10 @@
-//! The bytes of objects on the hosts' disks: downloads, and the sweep that repairs and deletes them.
+//! Models object contents on the hosts' disks: downloads, and the sweep that repairs and deletes them.
 //!
-//! The sweep is harsher than the real one. A node deletes acknowledged uploads as soon as the core reports that
-//! it holds no objects, without asking the voters whether they have them.
+//! The sweep is more aggressive than the real one. A node deletes acknowledged uploads as soon as the core
+//! reports that it holds no objects, without verifying that the voters have them.
 
 use super::upload::size_of_upload;
-use super::{CONTAINER, Item, Step, Waiting, upload_id, upload_number};
+use super::{CONTAINER, DataStep, Item, PendingOperation, upload_id, upload_number};
 use crate::cluster::Cluster;
 use orbweave_core::durability::{FetchOutcome, ObjectFetch};
 use orbweave_core::object::{self, ObjectEntry, Verdict};
@@ -13,17 +13,17 @@ use orbweave_model::{NodeId, WorkloadName};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-pub(super) const SWEEP_EVERY: Duration = Duration::from_secs(2);
+pub(super) const SWEEP_INTERVAL: Duration = Duration::from_secs(2);
 /// How often a voter compares its disk with the index.
-const REPAIR_EVERY: Duration = Duration::from_secs(60);
+const REPAIR_INTERVAL: Duration = Duration::from_secs(60);
 /// How long a replaced object stays readable.
 const READ_TIME: Duration = Duration::from_secs(15);
-/// The speed of one transfer, and the time that the receiver's disk adds.
+/// Throughput of one transfer. The receiver's disk adds `DISK_TIME`.
 const BYTES_PER_MS: u64 = 12_500;
 const DISK_TIME: Duration = Duration::from_millis(3);
 
 impl Cluster {
-    /// Objects travel only over links that exist.
+    /// Returns whether objects can be transferred between two hosts, which requires a working link.
     pub(crate) fn can_transfer(&self, i: usize, peer: usize) -> bool {
         i == peer || (self.connected(i, peer) && self.reachable(i, peer))
     }
@@ -37,8 +37,8 @@ impl Cluster {
             + DISK_TIME
     }
 
-    /// A host from which `i` can read an upload, or else the nodes that respond that they lack it.
-    pub(super) fn source_of(
+    /// Returns a host from which `i` can read an upload, or else the reachable nodes that lack it.
+    pub(super) fn find_upload_source(
         &self,
         i: usize,
         workload: &WorkloadName,
@@ -50,13 +50,13 @@ impl Cluster {
         source.ok_or_else(|| peers().map(|peer| self.hosts[peer].id).collect())
     }
 
-    /// The core needs an object on this host.
+    /// Starts downloading an object that the core needs on this host.
     pub(crate) fn fetch_object(&mut self, i: usize, fetch: &ObjectFetch) {
         self.download(i, &fetch.workload, upload_number(fetch.version.upload), Some(fetch.id));
     }
 
     fn download(&mut self, i: usize, workload: &WorkloadName, upload: u64, fetch: Option<u64>) {
-        match (self.source_of(i, workload, upload), fetch) {
+        match (self.find_upload_source(i, workload, upload), fetch) {
             (Ok(source), _) => {
                 let (took, from) = (
                     self.transfer_time(i, source, size_of_upload(upload)),
@@ -65,11 +65,11 @@ impl Cluster {
                 self.step_later(
                     i,
                     took,
-                    Step::Downloaded { workload: workload.clone(), upload, from, fetch },
+                    DataStep::Downloaded { workload: workload.clone(), upload, from, fetch },
                 );
             }
             (Err(absent_on), Some(id)) => {
-                self.step_later(i, DISK_TIME, Step::Fetched(id, FetchOutcome::Failed { absent_on }));
+                self.step_later(i, DISK_TIME, DataStep::Fetched(id, FetchOutcome::Failed { absent_on }));
             }
             (Err(_), None) => {}
         }
@@ -79,10 +79,10 @@ impl Cluster {
         &mut self,
         i: usize,
         object: (WorkloadName, u64),
-        (source, life): (usize, u32),
+        (source, incarnation): (usize, u32),
         fetch: Option<u64>,
     ) {
-        let has_arrived = self.hosts[source].life == life && self.can_transfer(i, source);
+        let has_arrived = self.hosts[source].life == incarnation && self.can_transfer(i, source);
         let host = &mut self.hosts[i];
         if has_arrived && source != i && !host.disk_full {
             host.disk.objects.insert(object.clone());
@@ -103,11 +103,11 @@ impl Cluster {
         if let Some(node) = self.hosts[i].node.as_mut() {
             node.object_fetched(now, id, outcome);
         }
-        self.drain(i);
+        self.drain_outputs(i);
     }
 
     pub(super) fn sweep(&mut self, i: usize) {
-        self.step_later(i, SWEEP_EVERY, Step::Sweep);
+        self.step_later(i, SWEEP_INTERVAL, DataStep::Sweep);
         let workloads: Vec<WorkloadName> =
             self.data.iter().flat_map(|data| data.stores.keys().cloned()).collect();
         for workload in workloads {
@@ -118,38 +118,43 @@ impl Cluster {
             } else if !node.holds_objects(&workload)
                 && let Some(data) = &self.data
             {
-                let is_acknowledged = |upload: &u64| data.objects.get(upload).is_some_and(|(_, is)| *is);
-                self.hosts[i].disk.objects.retain(|(of, upload)| *of != workload || !is_acknowledged(upload));
+                let is_acknowledged =
+                    |upload: &u64| data.objects.get(upload).is_some_and(|(_, acknowledged)| *acknowledged);
+                self.hosts[i]
+                    .disk
+                    .objects
+                    .retain(|(owner, upload)| *owner != workload || !is_acknowledged(upload));
             }
         }
     }
 
-    /// Reads the index, if that is due.
+    /// Starts a repair by reading the index, if a repair is due.
     fn repair(&mut self, i: usize, workload: &WorkloadName) {
         let Some(data) = self.data.as_mut() else { return };
-        let next = data.next_repair.entry((i, workload.clone())).or_insert(self.time + REPAIR_EVERY);
+        let next = data.next_repair.entry((i, workload.clone())).or_insert(self.time + REPAIR_INTERVAL);
         if self.time < *next {
             return;
         }
-        *next = self.time + REPAIR_EVERY;
-        let here = self.hosts[i].disk.objects.iter().filter(|(of, _)| of == workload);
+        *next = self.time + REPAIR_INTERVAL;
+        let here = self.hosts[i].disk.objects.iter().filter(|(owner, _)| owner == workload);
         let uploads: Vec<u64> = here.map(|(_, upload)| *upload).collect();
         let mut items: BTreeSet<Item> =
             uploads.iter().filter_map(|upload| Some(data.objects.get(upload)?.0)).collect();
-        let written = data.written(workload);
+        let written = data.written_mut(workload);
         items.extend(written.acknowledged.range(Item::Object(0)..).map(|(item, _)| *item));
         items.extend(written.calls.keys());
         let items: Vec<Item> = items.into_iter().take(KEYS_AT_ONCE_MAX).collect();
         let get = StoreOperation::Get(items.iter().map(|item| item.name()).collect());
-        self.request(
+        self.send_store_request(
             i,
             (workload, object::index_of(CONTAINER)),
             get,
-            Some(Waiting::Sweep { items, uploads }),
+            Some(PendingOperation::Sweep { items, uploads }),
         );
     }
 
-    /// Downloads the objects that a voter lacks, and discards those of `uploads` that the index does not name.
+    /// Downloads the objects that a voter lacks, and discards the `uploads` that the index does not
+    /// reference.
     pub(super) fn on_swept(
         &mut self,
         i: usize,
@@ -161,7 +166,7 @@ impl Cluster {
             Some((item, ObjectEntry::decode(value.as_deref()).ok()?))
         };
         let index: BTreeMap<Item, ObjectEntry> = index.into_iter().filter_map(decode).collect();
-        if let Some(written) = self.data.as_mut().map(|data| data.written(workload)) {
+        if let Some(written) = self.data.as_mut().map(|data| data.written_mut(workload)) {
             // A write with an unknown outcome may take effect after the audit, which then reads the object again.
             let current = |item| Some(upload_number(index.get(item)?.current?.upload));
             let changed = written
@@ -180,7 +185,7 @@ impl Cluster {
         for upload in uploads {
             let entry = self.data.as_ref().and_then(|data| index.get(&data.objects.get(upload)?.0));
             if entry.is_some_and(|entry| entry.verdict(upload_id(*upload), self.wall()) == Verdict::Unnamed) {
-                self.step_later(i, READ_TIME, Step::Discard(workload.clone(), *upload));
+                self.step_later(i, READ_TIME, DataStep::Discard(workload.clone(), *upload));
             }
         }
     }

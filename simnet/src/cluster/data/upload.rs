@@ -1,6 +1,6 @@
 //! Uploads, as `orbweave-data` performs them: register, send to a quorum, commit, and follow a change of voters.
 
-use super::{Answer, Item, Step, WITHIN, Waiting, upload_id};
+use super::{Answer, DataStep, Item, OPERATION_TIMEOUT, PendingOperation, upload_id};
 use crate::cluster::Cluster;
 use crate::history::Op;
 use orbweave_core::durability::{StoreError, UploadQuorum};
@@ -19,23 +19,23 @@ pub(super) struct Upload {
     item: Item,
     call: Option<usize>,
     quorum: UploadQuorum,
-    /// The nodes on which it is durable.
+    /// The nodes on which the upload is durable.
     holders: Vec<NodeId>,
-    /// Transfers in progress.
-    sending: usize,
-    /// It waits for transfers, and not for a commit.
+    /// Number of transfers in progress.
+    active_transfers: usize,
+    /// Whether the upload is waiting for transfers rather than for a commit.
     is_sending: bool,
-    /// When it stops retrying its commit. None before the first attempt.
+    /// Deadline for retrying the commit. `None` before the first attempt.
     deadline: Option<Mono>,
 }
 
-/// The size of an upload: from 1 KiB to 8 MiB.
+/// Returns the size in bytes of an upload, from 1 KiB to 8 MiB.
 pub(super) fn size_of_upload(number: u64) -> u64 {
     1_024 << (number % 14)
 }
 
 impl Cluster {
-    fn upload(&mut self, number: u64) -> Option<&mut Upload> {
+    fn upload_mut(&mut self, number: u64) -> Option<&mut Upload> {
         self.data.as_mut()?.uploads.get_mut(&number)
     }
 
@@ -48,18 +48,18 @@ impl Cluster {
             call: data.begin_call(workload, item, self.time, Op::Write(Some(number))),
             quorum,
             holders: Vec::new(),
-            sending: 0,
+            active_transfers: 0,
             is_sending: false,
             deadline: None,
         };
         data.uploads.insert(number, upload);
         data.objects.insert(number, (item, false));
         let begin = StoreOperation::Change(vec![(item.name(), ObjectChange::Begin(upload_id(number)))]);
-        self.request(i, (workload, item.store()), begin, Some(Waiting::Begin(number)));
+        self.send_store_request(i, (workload, item.store()), begin, Some(PendingOperation::Begin(number)));
     }
 
-    pub(super) fn on_begun(&mut self, i: usize, number: u64, answer: Answer) {
-        match answer {
+    pub(super) fn on_upload_registered(&mut self, i: usize, number: u64, response: Answer) {
+        match response {
             Ok(_) => self.send_upload(i, number),
             Err(error) => self.end_upload(i, number, &Err(StoreError::NotApplied(error.to_string()))),
         }
@@ -67,25 +67,26 @@ impl Cluster {
 
     /// Sends the bytes to the nodes of the quorum that lack them.
     fn send_upload(&mut self, i: usize, number: u64) {
-        let Some(upload) = self.upload(number) else { return };
+        let Some(upload) = self.upload_mut(number) else { return };
         let targets: Vec<NodeId> =
             upload.quorum.targets().filter(|node| !upload.holders.contains(node)).collect();
-        (upload.sending, upload.is_sending) = (upload.sending + targets.len(), true);
+        (upload.active_transfers, upload.is_sending) = (upload.active_transfers + targets.len(), true);
         let workload = upload.workload.clone();
         for to in targets.iter().filter_map(|node| self.host_of(node)).collect::<Vec<_>>() {
             let accepts = self.hosts[to].up().is_some_and(|node| node.holds_objects(&workload));
-            let life = (accepts && self.can_transfer(i, to)).then_some(self.hosts[to].life);
-            let took = self.transfer_time(i, to, if life.is_some() { size_of_upload(number) } else { 0 });
-            self.step_later(i, took, Step::Sent { upload: number, to, life });
+            let incarnation = (accepts && self.can_transfer(i, to)).then_some(self.hosts[to].life);
+            let took =
+                self.transfer_time(i, to, if incarnation.is_some() { size_of_upload(number) } else { 0 });
+            self.step_later(i, took, DataStep::Sent { upload: number, to, incarnation });
         }
     }
 
-    pub(super) fn on_sent(&mut self, i: usize, number: u64, to: usize, life: Option<u32>) {
+    pub(super) fn on_sent(&mut self, i: usize, number: u64, to: usize, incarnation: Option<u32>) {
         let is_stored =
-            life == Some(self.hosts[to].life) && self.can_transfer(i, to) && !self.hosts[to].disk_full;
+            incarnation == Some(self.hosts[to].life) && self.can_transfer(i, to) && !self.hosts[to].disk_full;
         let (node, now) = (self.hosts[to].id, self.time);
         let Some(upload) = self.data.as_mut().and_then(|data| data.uploads.get_mut(&number)) else { return };
-        upload.sending -= 1;
+        upload.active_transfers -= 1;
         if is_stored {
             self.hosts[to].disk.objects.insert((upload.workload.clone(), number));
             upload.holders.extend((!upload.holders.contains(&node)).then_some(node));
@@ -95,32 +96,32 @@ impl Cluster {
             return self.forget_upload(number);
         }
         if upload.quorum.is_met_by(&upload.holders) {
-            (upload.is_sending, upload.deadline) = (false, Some(now + WITHIN));
+            (upload.is_sending, upload.deadline) = (false, Some(now + OPERATION_TIMEOUT));
             self.commit(i, number);
-        } else if upload.sending == 0 {
+        } else if upload.active_transfers == 0 {
             upload.is_sending = false;
             self.retry_commit(i, number, StoreError::NotApplied("no quorum stored the bytes".into()));
         }
     }
 
     pub(super) fn commit(&mut self, i: usize, number: u64) {
-        let Some(Upload { workload, item, holders, .. }) = self.upload(number) else { return };
+        let Some(Upload { workload, item, holders, .. }) = self.upload_mut(number) else { return };
         let (workload, item, holders) = (workload.clone(), *item, holders.clone());
         let finish =
             ObjectChange::Finish(upload_id(number), size_of_upload(number), Hash::of(&number.to_be_bytes()));
         let finish = StoreOperation::Change(vec![(item.name(), finish)]);
         let (id, request) =
-            self.prepare_request((&workload, item.store()), finish, Some(Waiting::Finish(number)));
+            self.prepare_request((&workload, item.store()), finish, Some(PendingOperation::Finish(number)));
         let now = self.hosts[i].now(self.time);
         if let Some(node) = self.hosts[i].node.as_mut() {
             node.finish_upload(now, id, request, holders);
         }
-        self.drain(i);
+        self.drain_outputs(i);
     }
 
-    pub(super) fn on_committed(&mut self, i: usize, number: u64, answer: Answer) {
-        let Err(error @ StoreError::NotApplied(_)) = answer else {
-            return self.end_upload(i, number, &answer);
+    pub(super) fn on_committed(&mut self, i: usize, number: u64, response: Answer) {
+        let Err(error @ StoreError::NotApplied(_)) = response else {
+            return self.end_upload(i, number, &response);
         };
         let Some(upload) = self.data.as_mut().and_then(|data| data.uploads.get_mut(&number)) else { return };
         let quorum = self.hosts[i].up().and_then(|node| node.upload_quorum(&upload.workload));
@@ -136,27 +137,27 @@ impl Cluster {
 
     fn retry_commit(&mut self, i: usize, number: u64, error: StoreError) {
         let now = self.time;
-        if self.upload(number).and_then(|upload| upload.deadline).is_some_and(|deadline| now < deadline) {
-            self.step_later(i, RETRY_AFTER, Step::Commit(number));
+        if self.upload_mut(number).and_then(|upload| upload.deadline).is_some_and(|deadline| now < deadline) {
+            self.step_later(i, RETRY_AFTER, DataStep::Commit(number));
         } else {
             self.end_upload(i, number, &Err(error));
         }
     }
 
-    fn end_upload(&mut self, i: usize, number: u64, answer: &Answer) {
-        let Some(Upload { workload, item, call, .. }) = self.upload(number) else { return };
+    fn end_upload(&mut self, i: usize, number: u64, response: &Answer) {
+        let Some(Upload { workload, item, call, .. }) = self.upload_mut(number) else { return };
         let (workload, item, call) = (workload.clone(), *item, *call);
         let Some(data) = self.data.as_mut() else { return };
-        data.end_call((&workload, item, call), self.time, answer);
-        data.objects.insert(number, (item, answer.is_ok()));
-        if answer.is_ok() {
+        data.end_call((&workload, item, call), self.time, response);
+        data.objects.insert(number, (item, response.is_ok()));
+        if response.is_ok() {
             self.acknowledge(i, &workload, item);
             self.forget_upload(number);
         } else {
             data.uploads.remove(&number);
             let abandon =
                 StoreOperation::Change(vec![(item.name(), ObjectChange::Abandon(upload_id(number)))]);
-            self.request(i, (&workload, item.store()), abandon, None);
+            self.send_store_request(i, (&workload, item.store()), abandon, None);
         }
     }
 
@@ -164,7 +165,7 @@ impl Cluster {
     fn forget_upload(&mut self, number: u64) {
         if let Some(data) = self.data.as_mut()
             && data.objects.get(&number).is_some_and(|(_, is_acknowledged)| *is_acknowledged)
-            && data.uploads.get(&number).is_some_and(|upload| upload.sending == 0)
+            && data.uploads.get(&number).is_some_and(|upload| upload.active_transfers == 0)
         {
             data.uploads.remove(&number);
         }

@@ -1,6 +1,6 @@
-//! Draws a small mesh whose machines are added, retired, lost and revoked during faults.
+//! Generates a small mesh whose machines are added, retired, lost and revoked during faults.
 
-use super::{Draw, kinds, luck};
+use super::{ScheduleGenerator, choose_fault_kinds, luck};
 use crate::dice::Dice;
 use crate::schedule::{
     Action, DataAction, DataEvent, DataKind, DataPlan, FaultOptions, Hosts, Kind, Medium, Net, Scenario,
@@ -9,38 +9,38 @@ use crate::schedule::{
 use orbweave_core::durability::COPIES;
 use std::time::Duration;
 
-/// The number of machines in each zone.
+/// Possible layouts, as the number of machines in each zone.
 const LAYOUTS: [&[u32]; 10] =
     [&[3], &[3], &[4], &[5], &[6], &[1, 1, 1], &[2, 1, 1], &[2, 2], &[2, 2, 2], &[3, 2, 1]];
 /// The range of the mean time between two actions of the operator.
 const ACTION_EVERY_MS: (u64, u64) = (10_000, 40_000);
 /// A machine and its replacement overlap, or are both absent, for at most this time.
 const OVERLAP_MS: u64 = 30_000;
-/// Faults still hit a machine for this time after its removal was requested.
-const LEAVES_WITHIN_MS: u64 = 30_000;
+/// Time for which faults can still affect a machine after its removal was requested.
+const REMOVAL_GRACE_MS: u64 = 30_000;
 const DEPLOY_MS: u64 = 8_000;
-const EXCLUSIVE: &str = "counter";
+const EXCLUSIVE_WORKLOAD: &str = "counter";
 
-/// The operator's plan, while it is drawn.
+/// Generator of the operator's plan.
 struct Operator {
     dice: Dice,
     hosts: Vec<Hosts>,
-    /// For each host, when it starts and when its removal is requested.
-    service: Vec<(u64, u64)>,
+    /// Start time of each host, and the time at which its removal is requested.
+    service_periods_ms: Vec<(u64, u64)>,
     workloads: Vec<(&'static str, DataKind)>,
-    /// Joins and deletions.
+    /// Host starts and workload deletions.
     events: Vec<Timed>,
     actions: Vec<DataEvent>,
     end_ms: u64,
 }
 
 impl Scenario {
-    /// Draws a run with a `[data]` table. The seed decides the number of nodes.
+    /// Generates a scenario with a `[data]` table. The seed determines the number of nodes.
     pub fn draw_data(seed: u64, options: &FaultOptions) -> Self {
         let (dice, options) = (Dice::new(seed), without_unrelated_faults(options));
         let mut operator = Operator::new(dice.child(luck::DATA), options.faults_s * 1_000);
         operator.plan(options.quiet_s * 1_000);
-        let mut events = faults(&dice, &operator, &options);
+        let mut events = generate_faults(&dice, &operator, &options);
         let Operator { mut dice, hosts, events: joins, mut actions, .. } = operator;
         events.extend(joins);
         events.sort_by_key(|event| event.at_ms);
@@ -76,7 +76,8 @@ impl Scenario {
     }
 }
 
-/// Only the operator's plan destroys disks, since it waits for three copies. Voters are trusted.
+/// Disables faults that are irrelevant to stored data. Only the operator's plan destroys disks, since it
+/// waits for three copies. Voters are trusted.
 fn without_unrelated_faults(options: &FaultOptions) -> FaultOptions {
     FaultOptions {
         lost_disk: 0,
@@ -91,29 +92,30 @@ fn without_unrelated_faults(options: &FaultOptions) -> FaultOptions {
     }
 }
 
-/// Faults of the machines that are in service at each time. Partitions and crashes are always on.
-fn faults(dice: &Dice, operator: &Operator, options: &FaultOptions) -> Vec<Timed> {
-    let mut on = kinds(&mut dice.child(luck::FLEET), options);
-    on.extend([Kind::Crash, Kind::Partition]);
-    let weighted = Kind::EVENTS.into_iter().filter(|kind| on.contains(kind));
+/// Generates faults for the machines that are in service at each time. Partitions and crashes are always
+/// enabled.
+fn generate_faults(dice: &Dice, operator: &Operator, options: &FaultOptions) -> Vec<Timed> {
+    let mut enabled = choose_fault_kinds(&mut dice.child(luck::FLEET), options);
+    enabled.extend([Kind::Crash, Kind::Partition]);
+    let weighted = Kind::EVENTS.into_iter().filter(|kind| enabled.contains(kind));
     // Capped, since weights come from a file.
     let weighted: Vec<Kind> = weighted
         .flat_map(|kind| std::iter::repeat_n(kind, options.weight(kind).min(1_000) as usize))
         .collect();
-    let mut draw = Draw::new(dice.child(luck::FAULTS), Vec::new(), on, options);
+    let mut draw = ScheduleGenerator::new(dice.child(luck::FAULTS), Vec::new(), enabled, options);
     let mean = Duration::from_millis(draw.dice.between(options.every_ms.0, options.every_ms.1));
     let mut at = options.quiet_s * 1_000;
     loop {
         at += draw.dice.exponential(mean).as_millis() as u64 + 1;
         let Some(kind) = draw.dice.pick(&weighted).copied().filter(|_| at < operator.end_ms) else {
-            return draw.finished();
+            return draw.into_events();
         };
-        let present = operator.hosts.iter().zip(&operator.service);
+        let present = operator.hosts.iter().zip(&operator.service_periods_ms);
         let present =
-            present.filter(|(_, (from, to))| (*from..to.saturating_add(LEAVES_WITHIN_MS)).contains(&at));
+            present.filter(|(_, (from, to))| (*from..to.saturating_add(REMOVAL_GRACE_MS)).contains(&at));
         draw.hosts = present.map(|(host, _)| host.clone()).collect();
         if !draw.hosts.is_empty() {
-            draw.fault(kind, at);
+            draw.add_fault(kind, at);
         }
     }
 }
@@ -121,7 +123,15 @@ fn faults(dice: &Dice, operator: &Operator, options: &FaultOptions) -> Vec<Timed
 impl Operator {
     fn new(dice: Dice, end_ms: u64) -> Self {
         let (hosts, service, workloads) = (Vec::new(), Vec::new(), Vec::new());
-        Self { dice, hosts, service, workloads, events: Vec::new(), actions: Vec::new(), end_ms }
+        Self {
+            dice,
+            hosts,
+            service_periods_ms: service,
+            workloads,
+            events: Vec::new(),
+            actions: Vec::new(),
+            end_ms,
+        }
     }
 
     fn plan(&mut self, quiet_ms: u64) {
@@ -132,11 +142,11 @@ impl Operator {
             for _ in 0..*count {
                 let is_late = grows && !self.hosts.is_empty();
                 at += if is_late { self.dice.between(500, 20_000) } else { 0 };
-                self.add(site, if is_late { at } else { 0 });
+                self.add_machine(site, if is_late { at } else { 0 });
             }
         }
         self.workloads.push(("accounts", DataKind::Stores));
-        for other in [("photos", DataKind::StoresAcrossZones), (EXCLUSIVE, DataKind::Exclusive)] {
+        for other in [("photos", DataKind::StoresAcrossZones), (EXCLUSIVE_WORKLOAD, DataKind::Exclusive)] {
             self.workloads.extend(self.dice.chance(500_000).then_some(other));
         }
         for (workload, kind) in self.workloads.clone() {
@@ -148,25 +158,25 @@ impl Operator {
             if at >= self.end_ms {
                 break;
             }
-            self.act(at);
+            self.add_random_action(at);
         }
         // Exclusive work stays in its zone, so it needs three nodes there in the end.
-        if self.workloads.iter().any(|(name, _)| *name == EXCLUSIVE) {
+        if self.workloads.iter().any(|(name, _)| *name == EXCLUSIVE_WORKLOAD) {
             for _ in layout[0] as usize..COPIES {
-                self.add(0, self.end_ms);
+                self.add_machine(0, self.end_ms);
             }
         }
     }
 
     /// Adds a machine to a zone.
-    fn add(&mut self, site: u32, at_ms: u64) {
+    fn add_machine(&mut self, site: u32, at_ms: u64) {
         let (name, at_ms) = (format!("node-{}", self.hosts.len()), at_ms.min(self.end_ms));
         let host = Hosts { site, zone: format!("zone-{site}"), spare: at_ms > 0, ..Hosts::one(&name) };
         if host.spare {
             self.events.push(Timed { at_ms, action: Action::Start(vec![name]), part_of: None });
         }
         self.hosts.push(host);
-        self.service.push((at_ms, u64::MAX));
+        self.service_periods_ms.push((at_ms, u64::MAX));
     }
 
     fn deploy(&mut self, at_ms: u64, (workload, kind): (&str, DataKind), at: String) {
@@ -175,8 +185,9 @@ impl Operator {
         self.actions.push(DataEvent { at_ms: at_ms.min(self.end_ms), action });
     }
 
-    fn act(&mut self, at_ms: u64) {
-        let serves = |i: &usize| (self.service[*i].0..self.service[*i].1).contains(&at_ms);
+    fn add_random_action(&mut self, at_ms: u64) {
+        let serves =
+            |i: &usize| (self.service_periods_ms[*i].0..self.service_periods_ms[*i].1).contains(&at_ms);
         let mut serving: Vec<usize> = (0..self.hosts.len()).filter(serves).collect();
         self.dice.shuffle(&mut serving);
         let ([victim, entry, ..], Some(&(workload, kind))) = (&serving[..], self.dice.pick(&self.workloads))
@@ -190,8 +201,8 @@ impl Operator {
             9..11 => DataAction::Revoke { node, at },
             11..14 => {
                 let may_vote = |host: &&Hosts| kind != DataKind::Exclusive || host.site == 0;
-                let able = serving.iter().map(|i| &self.hosts[*i]).filter(may_vote);
-                let mut voters: Vec<String> = able.map(|host| host.name.clone()).collect();
+                let eligible = serving.iter().map(|i| &self.hosts[*i]).filter(may_vote);
+                let mut voters: Vec<String> = eligible.map(|host| host.name.clone()).collect();
                 voters.truncate(if voters.len() >= 5 && self.dice.chance(200_000) { 5 } else { COPIES });
                 if voters.len() >= COPIES {
                     let action = DataAction::Order { workload: workload.into(), voters, at };
@@ -201,7 +212,7 @@ impl Operator {
             }
             14 => return self.deploy(at_ms, (workload, kind), at),
             _ => {
-                // The data of a deleted workload is kept, and moves like any other.
+                // A deleted workload's data is kept, and migrates like any other data.
                 let action = Action::Delete { workload: workload.into(), node };
                 self.events.push(Timed { at_ms, action, part_of: None });
                 let again = at_ms + self.dice.between(5_000, 60_000);
@@ -209,8 +220,8 @@ impl Operator {
             }
         };
         self.actions.push(DataEvent { at_ms, action: removal });
-        self.service[*victim].1 = at_ms;
+        self.service_periods_ms[*victim].1 = at_ms;
         let joins = (at_ms + self.dice.below(2 * OVERLAP_MS)).saturating_sub(OVERLAP_MS);
-        self.add(self.hosts[*victim].site, joins.max(DEPLOY_MS));
+        self.add_machine(self.hosts[*victim].site, joins.max(DEPLOY_MS));
     }
 }

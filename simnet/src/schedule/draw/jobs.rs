@@ -1,64 +1,65 @@
-//! Jobs that people run meanwhile.
+//! Generates jobs.
 //!
-//! What was accepted ends as long as most of its stewards come back with their disks, and none of
-//! them lies: so they are drawn, last of all, from hosts of which that holds.
+//! An accepted job finishes if a quorum of its coordinators restarts with their disks and none is malicious.
+//! Jobs are therefore generated after the faults, with coordinators chosen from hosts that meet these
+//! conditions.
 
-use super::Draw;
+use super::ScheduleGenerator;
 use crate::dice::Dice;
 use crate::schedule::{Action, Hosts, Timed};
 use orbweave_core::job::ticket::STEWARDS_MAX;
 use std::collections::BTreeSet;
 
-/// In how many seeds of a million people run any.
-const ANY_PPM: u32 = 500_000;
+/// Probability that a seed has jobs, in parts per million.
+const JOBS_PPM: u32 = 500_000;
 
-impl Draw<'_> {
-    /// Draws jobs, until faults end.
-    pub(super) fn jobs(&mut self, dice: &mut Dice) {
+impl ScheduleGenerator<'_> {
+    /// Adds jobs at random times in the fault phase.
+    pub(super) fn add_jobs(&mut self, dice: &mut Dice) {
         let o = self.options;
-        // Where there is room for one or two replicas only, no task ever has any.
-        let is_tight = self.hosts.iter().any(|host| host.cpu_milli.is_some());
-        if o.jobs == 0 || is_tight || !dice.chance(ANY_PPM) {
+        // Hosts with capacity for only one or two replicas can never run a task.
+        let low_capacity = self.hosts.iter().any(|host| host.cpu_milli.is_some());
+        if o.jobs == 0 || low_capacity || !dice.chance(JOBS_PPM) {
             return;
         }
-        let lasting = self.lasting();
-        let Some(home) = dice.pick(&lasting) else { return };
-        let near = lasting.iter().filter(|host| host.zone == home.zone);
-        let near: Vec<String> = near.map(|host| host.name.clone()).collect();
-        // Jobs whose output others may read: tasks, tasks of a lot.
-        let mut first: Vec<(String, u32, u32)> = Vec::new();
+        let reliable = self.reliable_hosts();
+        let Some(home) = dice.pick(&reliable) else { return };
+        let same_zone = reliable.iter().filter(|host| host.zone == home.zone);
+        let same_zone: Vec<String> = same_zone.map(|host| host.name.clone()).collect();
+        // Jobs whose output other jobs may read: name, number of tasks, batch size.
+        let mut sources: Vec<(String, u32, u32)> = Vec::new();
         let count = dice.between(1, o.jobs.into());
         let mut times: Vec<u64> =
             (0..count).map(|_| dice.between(o.quiet_s * 1_000, o.faults_s * 1_000)).collect();
         times.sort_unstable();
         for (n, at_ms) in times.into_iter().enumerate() {
-            let mut stewards = near.clone();
-            dice.shuffle(&mut stewards);
-            stewards.truncate(if near.len() < STEWARDS_MAX { 1 } else { STEWARDS_MAX });
-            let (job, node) = (format!("job-{n}"), dice.pick(&near).cloned().unwrap_or_default());
-            let source = dice.pick(&first).cloned().filter(|_| dice.chance(300_000));
-            let (from, tasks, lot) = match source {
-                Some((from, tasks, lot)) => (Some(from), tasks, lot),
+            let mut coordinators = same_zone.clone();
+            dice.shuffle(&mut coordinators);
+            coordinators.truncate(if same_zone.len() < STEWARDS_MAX { 1 } else { STEWARDS_MAX });
+            let (job, node) = (format!("job-{n}"), dice.pick(&same_zone).cloned().unwrap_or_default());
+            let source = dice.pick(&sources).cloned().filter(|_| dice.chance(300_000));
+            let (from, tasks, batch_size) = match source {
+                Some((from, tasks, batch_size)) => (Some(from), tasks, batch_size),
                 None => (None, dice.between(1, 60) as u32, dice.between(1, 10) as u32),
             };
             if from.is_none() {
-                first.push((job.clone(), tasks, lot));
+                sources.push((job.clone(), tasks, batch_size));
             }
-            let action = Action::RunJob { job, node, tasks, lot, stewards, from };
+            let action = Action::RunJob { job, node, tasks, lot: batch_size, stewards: coordinators, from };
             self.events.push(Timed { at_ms, action, part_of: None });
         }
     }
 
-    /// Hosts that keep their disks and keys, and never lie.
-    pub(super) fn lasting(&self) -> Vec<Hosts> {
+    /// Returns the hosts that keep their disks and keys and are never malicious.
+    pub(super) fn reliable_hosts(&self) -> Vec<Hosts> {
         let revoked: BTreeSet<&str> = (self.events.iter())
             .filter_map(|event| match &event.action {
                 Action::RevokeNode { node, .. } => Some(node.as_str()),
                 _ => None,
             })
             .collect();
-        let lasts = |i: &usize| !self.lost.contains(i) && !self.liars.contains(i);
-        let hosts = (0..self.first).filter(lasts).map(|i| &self.hosts[i]);
+        let is_reliable = |i: &usize| !self.lost.contains(i) && !self.malicious_hosts.contains(i);
+        let hosts = (0..self.initial_hosts).filter(is_reliable).map(|i| &self.hosts[i]);
         hosts.filter(|host| !revoked.contains(host.name.as_str())).cloned().collect()
     }
 }

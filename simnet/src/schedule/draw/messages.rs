@@ -1,33 +1,33 @@
-//! Messages that workloads send one another meanwhile.
+//! Generates workloads that exchange messages.
 //!
-//! Both are there before anything goes wrong, so that every node knows of them. They take little, and dice of their
-//! own: all else stays what it is without them.
+//! Publishers and subscribers are deployed before the first fault, so that every node has their records. They
+//! need few resources and use their own random stream, so the rest of the schedule is unchanged.
 
-use super::Draw;
+use super::ScheduleGenerator;
 use crate::dice::Dice;
 use crate::schedule::adversaries::LIARS;
 use crate::schedule::{Action, Deploy, PublishLine, Timed, TopicsLine};
 use orbweave_core::messages::Urgency;
 
-/// In how many seeds of a million there are any.
-const ANY_PPM: u32 = 700_000;
-/// Times at which a workload publishes.
+/// Probability that a seed has messages, in parts per million.
+const MESSAGES_PPM: u32 = 700_000;
+/// Maximum number of publish events.
 const PUBLICATIONS_MAX: u64 = 40;
-/// Workloads that subscribe.
+/// Maximum number of subscribing workloads.
 const SUBSCRIBERS_MAX: u64 = 3;
-/// Messages that are published at once.
+/// Maximum number of messages per publish event.
 const BURST_MAX: u64 = 20;
-/// The longest body, where none is as long as can be.
+/// Maximum size of a message body, apart from rare messages of 1 MB.
 const BYTES_MAX: u64 = 50_000;
 
-impl Draw<'_> {
-    /// Draws messages, until faults end.
-    pub(super) fn messages(&mut self, dice: &mut Dice) {
+impl ScheduleGenerator<'_> {
+    /// Adds messaging workloads, and publish events at random times in the fault phase.
+    pub(super) fn add_messages(&mut self, dice: &mut Dice) {
         let o = self.options;
-        if !dice.chance(ANY_PPM) {
+        if !dice.chance(MESSAGES_PPM) {
             return;
         }
-        let begin = o.quiet_s * 300;
+        let deploy_at_ms = o.quiet_s * 300;
         let node = self.hosts[0].name.clone();
         let deploy = |workload: String, replicas: u64, topics: (&str, &str)| {
             let filters =
@@ -36,7 +36,7 @@ impl Draw<'_> {
             let topics = TopicsLine { workload: workload.clone(), publishes, subscribes };
             let deploy = Deploy { cpu_milli: 10, ..Deploy::new(workload, node.clone(), replicas as u32) };
             [Action::Topics(topics), Action::Deploy(Box::new(deploy))].map(|action| Timed {
-                at_ms: begin,
+                at_ms: deploy_at_ms,
                 action,
                 part_of: None,
             })
@@ -48,11 +48,14 @@ impl Draw<'_> {
             let replicas = dice.between(1, 3);
             self.events.extend(deploy(format!("reader-{n}"), replicas, ("", topics)));
         }
-        // Whoever lies anyway.
-        let liars: Vec<usize> = self.liars.iter().copied().collect();
-        if let (Some(liar), Some(adversary)) = (dice.pick(&liars), LIARS.last().filter(|_| o.liar > 0)) {
+        // Use a host that is already malicious.
+        let malicious_hosts: Vec<usize> = self.malicious_hosts.iter().copied().collect();
+        if let (Some(malicious_host), Some(adversary)) =
+            (dice.pick(&malicious_hosts), LIARS.last().filter(|_| o.liar > 0))
+        {
             let at_ms = dice.between(o.quiet_s * 1_000, o.faults_s * 1_000);
-            let (adversary, node, seed) = (adversary.to_string(), self.name(*liar), dice.roll() >> 12);
+            let (adversary, node, seed) =
+                (adversary.to_string(), self.name(*malicious_host), dice.roll() >> 12);
             self.events.push(Timed { at_ms, action: Action::Admit { adversary, node, seed }, part_of: None });
         }
         for _ in 0..dice.between(1, PUBLICATIONS_MAX) {

@@ -1,17 +1,18 @@
-//! Draws a network on which not every host reaches every other, with relay crashes and address changes.
+//! Generates a partially connected network, with relay crashes and address changes.
 
 use super::luck;
 use crate::dice::Dice;
 use crate::schedule::{FaultOptions, Medium, PathAction, PathEvent, PathsPlan, Scenario, Schedule};
 use std::time::Duration;
 
-/// The longest chain: its ends are five relays apart.
+/// Maximum number of groups in a chain. Its ends are then five relays apart.
 const CHAIN_MAX: u64 = 7;
 /// The mean time between two path faults.
 const FAULT_EVERY: Duration = Duration::from_secs(50);
 
 impl Scenario {
-    /// Draws a run with paths. Every shape of network leaves the link graph connected while all hosts are up.
+    /// Generates a scenario with a `[paths]` table. In every topology, the link graph is connected while all
+    /// hosts are up.
     pub fn draw(seed: u64, nodes: u32, options: &FaultOptions) -> Self {
         let options = without_unrelated_faults(options);
         let mut schedule = Schedule::draw_with_messages(seed, nodes, &options);
@@ -27,21 +28,21 @@ impl Scenario {
             let hosts = schedule.hosts.iter().filter(|host| host.zone == zone);
             let mut names: Vec<String> = hosts.map(|host| host.name.clone()).collect();
             dice.shuffle(&mut names);
-            shape(&mut dice, &names, &mut plan);
+            restrict_connectivity(&mut dice, &names, &mut plan);
         }
         let names = schedule.host_names();
         if dice.chance(400_000) {
             plan.no_relay = names.iter().filter(|_| dice.chance(300_000)).cloned().collect();
         }
-        plan.events = faults(&mut dice, &names, &options);
+        plan.events = generate_path_faults(&mut dice, &names, &options);
         Self { schedule, paths: Some(plan), data: None }
     }
 }
 
-/// Keeps the faults of processes and links. The others cause surplus replicas of their own, or hide them.
+/// Keeps only process and link faults. Other faults would cause or hide surplus replicas.
 fn without_unrelated_faults(options: &FaultOptions) -> FaultOptions {
     FaultOptions {
-        // Most of a run is to be judged, and each real split is followed by a settling time.
+        // Make faults rarer: the checker should apply to most of a run, but pauses after each real partition.
         every_ms: (options.every_ms.0 * 4, options.every_ms.1 * 4),
         lost_writes: 0,
         lost_disk: 0,
@@ -61,8 +62,8 @@ fn without_unrelated_faults(options: &FaultOptions) -> FaultOptions {
     }
 }
 
-/// Adds the obstacles within one zone.
-fn shape(dice: &mut Dice, names: &[String], plan: &mut PathsPlan) {
+/// Adds random connectivity restrictions within one zone.
+fn restrict_connectivity(dice: &mut Dice, names: &[String], plan: &mut PathsPlan) {
     let count = names.len() as u64;
     if count < 3 {
         return;
@@ -76,7 +77,7 @@ fn shape(dice: &mut Dice, names: &[String], plan: &mut PathsPlan) {
                 nat.push(name.clone());
             }
         }
-        // Broken pairs. Neighbours in `names` always reach each other.
+        // Unreachable pairs. Neighbours in `names` always reach each other.
         2 => {
             for _ in 0..dice.between(1, count * 2) {
                 let one = dice.below(count - 2);
@@ -92,7 +93,7 @@ fn shape(dice: &mut Dice, names: &[String], plan: &mut PathsPlan) {
                 plan.apart.push((group(k).collect(), (k + 2..length).flat_map(group).collect()));
             }
         }
-        // Two islands, joined by one or two members.
+        // Two groups, joined by one or two members.
         _ => {
             let bridges = dice.between(1, (count - 2).min(2)) as usize;
             let (one, other) =
@@ -102,7 +103,7 @@ fn shape(dice: &mut Dice, names: &[String], plan: &mut PathsPlan) {
     }
 }
 
-fn faults(dice: &mut Dice, names: &[String], options: &FaultOptions) -> Vec<PathEvent> {
+fn generate_path_faults(dice: &mut Dice, names: &[String], options: &FaultOptions) -> Vec<PathEvent> {
     let (mut events, mut at_ms, end_ms) = (Vec::new(), options.quiet_s * 1_000, options.faults_s * 1_000);
     loop {
         at_ms += dice.exponential(FAULT_EVERY).as_millis() as u64 + 1;

@@ -1,29 +1,29 @@
-//! A workload whose replicas share a store, and use it all the time.
+//! Generates a workload whose replicas continuously use a shared store.
 //!
-//! It has dice of its own: all else stays what it is without it.
+//! It uses its own random stream, so the rest of the schedule is unchanged.
 
-use super::Draw;
+use super::ScheduleGenerator;
 use crate::dice::Dice;
 use crate::schedule::{Action, Deploy, Place, StoresLine, Timed};
 
-/// In how many seeds of a million there is one.
-const ANY_PPM: u32 = 600_000;
+/// Probability that a seed has a shared store, in parts per million.
+const SHARED_STORE_PPM: u32 = 600_000;
 
-impl Draw<'_> {
-    pub(super) fn stores(&mut self, dice: &mut Dice) {
-        if !dice.chance(ANY_PPM) {
+impl ScheduleGenerator<'_> {
+    pub(super) fn add_shared_store(&mut self, dice: &mut Dice) {
+        if !dice.chance(SHARED_STORE_PPM) {
             return;
         }
         let (at_ms, node) = (self.options.quiet_s * 300, self.hosts[0].name.clone());
-        // Voters are of one zone, and on land.
+        // Voters must be ground hosts in one zone.
         let zone = self.hosts[0].zone.clone();
-        let of_zone = self
+        let zone_hosts = self
             .hosts
             .iter()
             .filter(|hosts| hosts.zone == zone && !hosts.spare && hosts.place == Place::default());
-        let mut able: Vec<String> = of_zone.map(|hosts| hosts.name.clone()).collect();
-        dice.shuffle(&mut able);
-        able.truncate(match able.len() {
+        let mut eligible: Vec<String> = zone_hosts.map(|hosts| hosts.name.clone()).collect();
+        dice.shuffle(&mut eligible);
+        eligible.truncate(match eligible.len() {
             0..3 => 1,
             3..5 => 3,
             _ => {
@@ -36,7 +36,7 @@ impl Draw<'_> {
         });
         let workload = "accounts".to_owned();
         let replicas = dice.between(1, 4) as u32;
-        let stores = StoresLine { workload: workload.clone(), voters: able };
+        let stores = StoresLine { workload: workload.clone(), voters: eligible };
         let deploy = Deploy { cpu_milli: 10, ..Deploy::new(workload, node, replicas) };
         let events = [Action::Stores(stores), Action::Deploy(Box::new(deploy))];
         self.events.extend(events.map(|action| Timed { at_ms, action, part_of: None }));

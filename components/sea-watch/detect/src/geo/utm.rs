@@ -12,11 +12,11 @@ const FLATTENING: f64 = 1.0 / 298.257_223_563;
 const SCALE: f64 = 0.9996;
 const FALSE_EASTING_M: f64 = 500_000.0;
 const FALSE_NORTHING_SOUTH_M: f64 = 10_000_000.0;
-/// Further from the centre than this, no coordinate of a zone lies.
-const REACH_M: f64 = 20_000_000.0;
+/// Upper bound on the distance of any valid coordinate from the zone's origin.
+const OFFSET_M_MAX: f64 = 20_000_000.0;
 
 impl Utm {
-    /// EPSG:32601 to 32660 are the northern zones, EPSG:32701 to 32760 the southern.
+    /// Returns the zone for an EPSG code: 32601 to 32660 in the north, 32701 to 32760 in the south.
     pub(crate) fn from_epsg(code: u16) -> Option<Self> {
         let (south, zone) = match code {
             32601..=32660 => (false, code - 32600),
@@ -26,9 +26,9 @@ impl Utm {
         Some(Self { zone: u8::try_from(zone).ok()?, south })
     }
 
-    /// The inverse projection by Krüger's series in the third flattening n, to its third order
-    /// (Krüger 1912; Karney 2011, "Transverse Mercator with an accuracy of a few nanometers"): what
-    /// is left out, of the order of n⁴, is under a millimetre inside a zone.
+    /// Converts UTM coordinates to longitude and latitude. Uses Krüger's series in the third flattening n, to
+    /// third order (Krüger 1912; Karney 2011, "Transverse Mercator with an accuracy of a few nanometers").
+    /// The truncation error, of order n⁴, is under a millimetre inside a zone.
     pub(crate) fn lon_lat(self, easting: f64, northing: f64) -> LonLat {
         const N: f64 = FLATTENING / (2.0 - FLATTENING);
         const N2: f64 = N * N;
@@ -39,11 +39,11 @@ impl Utm {
         const DELTA: [f64; 3] =
             [2.0 * N - 2.0 / 3.0 * N2 - 2.0 * N3, 7.0 / 3.0 * N2 - 8.0 / 5.0 * N3, 56.0 / 15.0 * N3];
         let false_northing = if self.south { FALSE_NORTHING_SOUTH_M } else { 0.0 };
-        let xi = (northing - false_northing).clamp(-REACH_M, REACH_M) / UNIT_M;
-        let eta = (easting - FALSE_EASTING_M).clamp(-REACH_M, REACH_M) / UNIT_M;
+        let xi = (northing - false_northing).clamp(-OFFSET_M_MAX, OFFSET_M_MAX) / UNIT_M;
+        let eta = (easting - FALSE_EASTING_M).clamp(-OFFSET_M_MAX, OFFSET_M_MAX) / UNIT_M;
         let correction = sine_series((xi, eta), BETA);
         let (xi, eta) = (xi - correction.0, eta - correction.1);
-        let (sinh, cosh) = hyperbolic(eta);
+        let (sinh, cosh) = sinh_cosh(eta);
         let (sin, cos) = xi.sin_cos();
         let conformal_latitude = (sin / cosh).clamp(-1.0, 1.0).asin();
         let latitude = conformal_latitude + sine_series((conformal_latitude, 0.0), DELTA).0;
@@ -52,10 +52,10 @@ impl Utm {
     }
 }
 
-/// The sum of aⱼ·sin(2jζ) over a complex ζ; the sines of the multiples by addition.
+/// Returns the sum of aⱼ·sin(2jζ) for a complex ζ, computing the multiple angles with the addition formulas.
 fn sine_series((real, imaginary): (f64, f64), coefficients: [f64; 3]) -> (f64, f64) {
     let (sin, cos) = (2.0 * real).sin_cos();
-    let (sinh, cosh) = hyperbolic(2.0 * imaginary);
+    let (sinh, cosh) = sinh_cosh(2.0 * imaginary);
     let first = ((sin * cosh, cos * sinh), (cos * cosh, -sin * sinh));
     let (mut sine, mut cosine) = first;
     let mut total = (0.0, 0.0);
@@ -69,8 +69,8 @@ fn sine_series((real, imaginary): (f64, f64), coefficients: [f64; 3]) -> (f64, f
     total
 }
 
-/// Hyperbolic sine and cosine.
-fn hyperbolic(value: f64) -> (f64, f64) {
+/// Returns the hyperbolic sine and cosine.
+fn sinh_cosh(value: f64) -> (f64, f64) {
     let (up, down) = (value.exp(), (-value).exp());
     ((up - down) / 2.0, (up + down) / 2.0)
 }

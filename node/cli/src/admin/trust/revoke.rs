@@ -67,8 +67,8 @@ pub async fn revoke(
 ) -> Result<(), Failure> {
     let roots = if flags.dry_run { Vec::new() } else { signing::root_keys(dir, &args.root_keys)? };
     let roots: Vec<&SecretKey> = roots.iter().collect();
-    let (key, node) = subject(client, &args.subject).await?;
-    let report = match report_on(client, key).await? {
+    let (key, node) = resolve_subject(client, &args.subject).await?;
+    let report = match fetch_key_report(client, key).await? {
         Some(report) => report,
         None if flags.dry_run || flags.resign => {
             return Err(Failure::new("this node is too old to list the records that depend on a key")
@@ -81,7 +81,7 @@ pub async fn revoke(
             KeyReport::default()
         }
     };
-    let plan = |dependent| Affected::new(dependent, Action::of(dependent, flags.resign));
+    let plan = |dependent| Affected::new(dependent, Action::for_dependent(dependent, flags.resign));
     let mut affected: Vec<Affected> = report.dependents.iter().map(plan).collect();
     let mut signers = Signers::new(client, dir, &flags, &report, (key, &roots))?;
     if !flags.dry_run {
@@ -102,18 +102,23 @@ pub async fn revoke(
                 Err(failure) => affected.error = Some(failure.message().to_owned()),
             }
         }
-        until_restarted(client, &restarting, flags.timeout).await;
+        wait_until_restarted(client, &restarting, flags.timeout).await;
         submit(client, &roots, &TrustStatement::Revoke { key }).await?;
         stop_remaining(client, key, &mut signers, &mut affected).await?;
     }
     let certified_nodes = &report.certified_nodes;
     match flags.output.format {
-        Format::Json => {
-            output::say_json(&Outcome { key, revoked: !flags.dry_run, affected: &affected, certified_nodes })?
+        Format::Json => output::print_json(&Outcome {
+            key,
+            revoked: !flags.dry_run,
+            affected: &affected,
+            certified_nodes,
+        })?,
+        Format::Text => {
+            output::print(&(format_affected(&affected) + &summary(key, node.as_ref(), &affected, &flags)))?
         }
-        Format::Text => output::say(&(listing(&affected) + &summary(key, node.as_ref(), &affected, &flags)))?,
     }
-    advise(key, &affected, certified_nodes);
+    print_advice(key, &affected, certified_nodes);
     if report.is_unknown {
         output::warn(&format!(
             "this node knows no role, member or record of the key {key}. Unless it is a node of another zone, \
@@ -126,12 +131,13 @@ pub async fn revoke(
             "the key is revoked, but {name} has no new record: {why}"
         ))
         .fix(format!(
-            "fix that and repeat `orbweave revoke {key}`; until then nodes that join do not know {name}"
+            "fix that and repeat `orbweave revoke {key}`; until then, nodes that join will not receive \
+             {name}"
         ))),
     }
 }
 
-async fn subject(client: &Client, text: &str) -> Result<(PublicKey, Option<NodeView>), Failure> {
+async fn resolve_subject(client: &Client, text: &str) -> Result<(PublicKey, Option<NodeView>), Failure> {
     let Ok(key) = text.parse::<PublicKey>() else {
         let node = find_node(client, text).await?;
         return Ok((node.id.into(), Some(node)));
@@ -141,7 +147,7 @@ async fn subject(client: &Client, text: &str) -> Result<(PublicKey, Option<NodeV
 }
 
 /// Fetches the report on a key. Returns `None` if the node's version lacks this endpoint.
-pub(super) async fn report_on(client: &Client, key: PublicKey) -> Result<Option<KeyReport>, Failure> {
+pub(super) async fn fetch_key_report(client: &Client, key: PublicKey) -> Result<Option<KeyReport>, Failure> {
     match client.get(&format!("/v1/keys/{key}")).await {
         Err(ClientError::Refused(error)) if error.status == StatusCode::NOT_FOUND => Ok(None),
         report => Ok(Some(report?)),
@@ -164,16 +170,19 @@ async fn check_roots(
     };
     let document = TrustStatement::Revoke { key }.sign(mesh, roots);
     let verified = TrustStatement::verify(&document, mesh, &genesis, &Strict);
-    verified.map(drop).map_err(|e| Failure::new(e).fix("give the mesh's root keys with --root-key"))
+    verified.map(drop).map_err(|e| Failure::new(e).fix("pass the mesh's root keys with --root-key"))
 }
 
 /// Waits for the re-signed replicas to start, because the revocation stops those of the old releases.
-async fn until_restarted(client: &Client, workloads: &[(WorkloadName, u64)], timeout: Span) {
+async fn wait_until_restarted(client: &Client, workloads: &[(WorkloadName, u64)], timeout: Span) {
     let deadline = Instant::now() + timeout.0;
     for (name, generation) in workloads {
-        let left = deadline - Instant::now();
-        if let Err(failure) = wait::until_running(client, name, *generation, *generation, left).await {
-            output::warn(&format!("revoking although {name} does not fully run yet: {}", failure.message()));
+        let remaining = deadline - Instant::now();
+        if let Err(failure) = wait::until_running(client, name, *generation, *generation, remaining).await {
+            output::warn(&format!(
+                "revoking although {name} is not fully running yet: {}",
+                failure.message()
+            ));
         }
     }
 }
@@ -185,9 +194,9 @@ async fn stop_remaining(
     signers: &mut Signers<'_>,
     affected: &mut Vec<Affected>,
 ) -> Result<(), Failure> {
-    let remaining = report_on(client, key).await?.unwrap_or_default().dependents;
+    let remaining = fetch_key_report(client, key).await?.unwrap_or_default().dependents;
     for dependent in remaining.iter().filter(|dependent| dependent.as_author) {
-        let mut item = Affected::new(dependent, Action::of(dependent, false));
+        let mut item = Affected::new(dependent, Action::for_dependent(dependent, false));
         item.error = signers.replace(dependent, item.action).await.err().map(|e| e.message().to_owned());
         affected.retain(|other| (other.kind, &other.name) != (item.kind, &item.name));
         affected.push(item);
@@ -195,7 +204,7 @@ async fn stop_remaining(
     Ok(())
 }
 
-fn listing(affected: &[Affected]) -> String {
+fn format_affected(affected: &[Affected]) -> String {
     let row = |item: &Affected| {
         let kind = match item.kind {
             DependentKind::Workload => "workload",
@@ -235,7 +244,7 @@ fn summary(key: PublicKey, node: Option<&NodeView>, affected: &[Affected], flags
     }
 }
 
-fn advise(key: PublicKey, affected: &[Affected], certified_nodes: &[String]) {
+fn print_advice(key: PublicKey, affected: &[Affected], certified_nodes: &[String]) {
     if affected.iter().any(|item| matches!(item.action, Action::Stop | Action::Withhold)) {
         output::note(&format!("To run these under your own keys: `orbweave revoke {key} --resign`"));
     }

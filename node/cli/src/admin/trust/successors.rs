@@ -1,8 +1,9 @@
-//! Successors of the records that a revocation removes. Without them an older record would win, or none.
+//! Signs successors for the records that a revocation removes. Without a successor, an older record would
+//! take effect, or none.
 
 use super::submit;
 use crate::args::trust::RevokeFlags;
-use crate::client::workloads::{describe, options_of, spec_of, submit_with};
+use crate::client::workloads::{describe, fetch_options, fetch_spec, submit_with_options};
 use crate::{output, signing};
 use orbweave_api::Client;
 use orbweave_api::trust::{Dependent, DependentKind, KeyReport};
@@ -17,9 +18,10 @@ use orbweave_trust::{Release, ReleaseStatement, Roles, SecretKey, Strict, TrustS
 use serde::Serialize;
 use std::time::Duration;
 
-/// The life of the delegation to a temporary key. Records stay valid after it ends.
-const TEMPORARY_LIFE: Duration = Duration::from_secs(30 * 60);
-/// A higher generation is not continued: the key's holder may have chosen it to exhaust the numbers.
+/// Validity period of the delegation to a temporary key. Records stay valid after it expires.
+const TEMPORARY_KEY_VALIDITY: Duration = Duration::from_secs(30 * 60);
+/// Highest generation that a successor continues from. The revoked key's holder may have chosen a higher one
+/// to exhaust the numbers.
 const GENERATION_MAX: u64 = u32::MAX as u64;
 
 /// The effect of a revocation on one record.
@@ -37,7 +39,7 @@ pub enum Action {
 }
 
 impl Action {
-    pub fn of(dependent: &Dependent, resign: bool) -> Self {
+    pub fn for_dependent(dependent: &Dependent, resign: bool) -> Self {
         match dependent.kind {
             DependentKind::Workload | DependentKind::Secret if resign => Self::Resign,
             DependentKind::Workload => Self::Stop,
@@ -52,18 +54,20 @@ pub struct Signers<'a> {
     client: &'a Client,
     revoked: PublicKey,
     roots: &'a [&'a SecretKey],
-    /// The caller's keys, where they stay valid after the revocation.
+    /// The caller's keys, if they stay valid after the revocation.
     operator: Option<SecretKey>,
     publisher: Option<SecretKey>,
     admission: Option<SecretKey>,
     /// The publishers whose releases stay valid.
     publishers: Vec<PublicKey>,
-    /// One sequence for all releases, since workloads may share a release's name.
+    /// The time used as the sequence number of all new releases, because workloads may share a release's
+    /// name.
     now: Wall,
 }
 
 impl<'a> Signers<'a> {
-    /// Fails if `--resign` or a flag needs a key that is missing or will not be valid.
+    /// Loads the signing keys. Fails if `--resign` or another flag needs a key that is missing or will not
+    /// stay valid.
     pub fn new(
         client: &'a Client,
         dir: &StateDir,
@@ -78,7 +82,7 @@ impl<'a> Signers<'a> {
             }
             Err(Failure::new(format!("the key {} may not {role} after the revocation", key.public().short()))
                 .fix(format!(
-                    "create one with `orbweave grant --role {role} --key-file FILE`, and give {flag} FILE"
+                    "create one with `orbweave grant --role {role} --key-file FILE`, and pass {flag} FILE"
                 )))
         };
         let operator = signing::operator_key(dir, flags.operator_key.as_deref());
@@ -101,8 +105,9 @@ impl<'a> Signers<'a> {
         })
     }
 
-    /// The caller's key with this role. Without one the roots delegate the role to a key that exists only in memory.
-    async fn key(&mut self, role: Roles) -> Result<&SecretKey, Failure> {
+    /// Returns the caller's key with this role. If there is none, the root keys delegate the role to a
+    /// temporary key that exists only in memory.
+    async fn key_for_role(&mut self, role: Roles) -> Result<&SecretKey, Failure> {
         let slot = if role == Roles::ADMIT { &mut self.admission } else { &mut self.operator };
         let key = match slot.take() {
             Some(key) => key,
@@ -113,7 +118,7 @@ impl<'a> Signers<'a> {
                     return Err(Failure::new(format!("no key may {role} after the revocation")));
                 }
                 let key = SecretKey::from_bytes(random_bytes().map_err(Failure::new)?);
-                let not_after = Wall(output::now_ms()) + TEMPORARY_LIFE;
+                let not_after = Wall(output::now_ms()) + TEMPORARY_KEY_VALIDITY;
                 submit(
                     self.client,
                     &roots,
@@ -151,15 +156,23 @@ impl<'a> Signers<'a> {
             DependentKind::Workload | DependentKind::KeptData | DependentKind::DeletedWorkload => {
                 let name: WorkloadName = dependent.record_key.parse().map_err(Failure::new)?;
                 let (spec, options) =
-                    (self.next_spec(&name, dependent, action).await?, options_of(client, &name).await?);
-                submit_with(client, self.key(Roles::OPERATE).await?, mesh, &name, (&spec, &options)).await?;
+                    (self.next_spec(&name, dependent, action).await?, fetch_options(client, &name).await?);
+                submit_with_options(
+                    client,
+                    self.key_for_role(Roles::OPERATE).await?,
+                    mesh,
+                    &name,
+                    (&spec, &options),
+                )
+                .await?;
                 let starts = action == Action::Resign && (dependent.as_publisher || dependent.is_stopped);
                 return Ok(starts.then_some((name, spec.generation)));
             }
         };
         // Of two records with the same generation the later one wins.
         let hlc = Hlc { wall: Wall(output::now_ms().max(dependent.signed_ms + 1)), count: 0 };
-        let record = Record::sign(self.key(role).await?, mesh, kind, &dependent.record_key, hlc, body);
+        let record =
+            Record::sign(self.key_for_role(role).await?, mesh, kind, &dependent.record_key, hlc, body);
         client.post_bytes("/v1/records", record.into()).await?;
         Ok(None)
     }
@@ -170,28 +183,29 @@ impl<'a> Signers<'a> {
         dependent: &Dependent,
         action: Action,
     ) -> Result<WorkloadSpec, Failure> {
-        let known = spec_of(self.client, name).await?;
-        let known = known.ok_or_else(|| Failure::new(format!("the node no longer knows {name}")))?;
-        if known.generation > GENERATION_MAX && dependent.as_author {
-            return Err(Failure::new(format!("its generation {} is implausibly high", known.generation)));
+        let current = fetch_spec(self.client, name).await?;
+        let current =
+            current.ok_or_else(|| Failure::new(format!("the node no longer has a record of {name}")))?;
+        if current.generation > GENERATION_MAX && dependent.as_author {
+            return Err(Failure::new(format!("its generation {} is implausibly high", current.generation)));
         }
-        let generation = known.generation.saturating_add(1);
+        let generation = current.generation.saturating_add(1);
         // The revision before an unfinished or failed rollout is still needed. Any other must not run again.
         let state = describe(self.client, name).await?.and_then(|d| d.rollout).map(|rollout| rollout.state);
         let needs_previous =
             dependent.is_stopped || state.is_some_and(|state| state != RolloutState::Complete);
         if action != Action::Resign {
-            let mut spec = WorkloadSpec { generation, ..known.stopped_by(self.revoked) };
+            let mut spec = WorkloadSpec { generation, ..current.stopped_by(self.revoked) };
             if let Some(rollout) = spec.rollout.as_mut().filter(|_| needs_previous) {
-                rollout.previous = known.rollout.and_then(|rollout| rollout.previous);
+                rollout.previous = current.rollout.and_then(|rollout| rollout.previous);
             }
             return Ok(spec);
         }
-        let mut spec = match known.before_stop() {
+        let mut spec = match current.before_stop() {
             None if dependent.is_stopped => {
                 return Err(Failure::new("its release was not kept: deploy it again"));
             }
-            before => WorkloadSpec { generation, ..before.unwrap_or(known) },
+            before => WorkloadSpec { generation, ..before.unwrap_or(current) },
         };
         if let (true, Some(publisher)) = (dependent.as_publisher, &self.publisher) {
             spec.release = self.sign_again(&spec.release, publisher)?;
@@ -206,13 +220,14 @@ impl<'a> Signers<'a> {
         Ok(spec)
     }
 
-    /// The same component and version under the caller's key, unless the release stays valid.
+    /// Signs a release of the same component and version with the caller's key, unless the release stays
+    /// valid.
     fn sign_again(&self, bytes: &[u8], publisher: &SecretKey) -> Result<Vec<u8>, Failure> {
-        let stated = Release::read(bytes, &Strict).map_err(Failure::new)?;
-        if self.publishers.contains(&stated.publisher) {
+        let statement = Release::read(bytes, &Strict).map_err(Failure::new)?;
+        if self.publishers.contains(&statement.publisher) {
             return Ok(bytes.to_vec());
         }
-        let (sequence, expires) = (self.now.0, self.now + signing::DEPLOY_LIFE);
-        Ok(ReleaseStatement { publisher: publisher.public(), sequence, expires, ..stated }.sign(publisher))
+        let (sequence, expires) = (self.now.0, self.now + signing::DEPLOY_VALIDITY);
+        Ok(ReleaseStatement { publisher: publisher.public(), sequence, expires, ..statement }.sign(publisher))
     }
 }

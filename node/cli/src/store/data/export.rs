@@ -1,9 +1,9 @@
 //! `store export`.
 
-use super::remote::{RETRY_FOR, Remote, is_unavailable};
+use super::remote::{RETRY_TIMEOUT, StoreClient, is_unavailable};
 use super::{Transferred, is_standard_stream, progress, summary};
 use crate::args::store::ExportArgs;
-use crate::client::workloads::options_of;
+use crate::client::workloads::fetch_options;
 use crate::output;
 use futures::{StreamExt, stream};
 use indicatif::ProgressBar;
@@ -19,15 +19,15 @@ use std::path::Path;
 use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
 
-/// Small objects that are requested ahead.
+/// Number of small objects that are requested in advance.
 const PREFETCH: usize = 8;
 /// How long `--skip-unreadable` retries an object.
 const SKIP_AFTER: Duration = Duration::from_secs(2);
 
 pub async fn run(client: &Client, args: ExportArgs) -> Result<(), Failure> {
-    let stores = args.name.selected(client).await?;
+    let stores = args.name.resolve(client).await?;
     if args.name.store.is_none() {
-        for shared in options_of(client, &args.name.owner).await?.uses.unwrap_or_default().shared() {
+        for shared in fetch_options(client, &args.name.owner).await?.uses.unwrap_or_default().shared() {
             output::warn(&format!("{} also uses {shared}, which needs an export of its own", args.name));
         }
     }
@@ -50,7 +50,7 @@ pub async fn run(client: &Client, args: ExportArgs) -> Result<(), Failure> {
         _ = interrupt.recv() => return Err(stopped(130)),
         _ = terminate.recv() => return Err(stopped(143)),
     };
-    output::say(&summary("Exported", &exported, args.output.format)?)
+    output::print(&summary("Exported", &exported, args.output.format)?)
 }
 
 fn cannot_write(file: &Path, error: io::Error) -> Failure {
@@ -59,7 +59,7 @@ fn cannot_write(file: &Path, error: io::Error) -> Failure {
 }
 
 /// Writes a temporary file with mode 0600, and renames it once it is complete and durable.
-async fn to_file(stores: &[Remote<'_>], args: &ExportArgs) -> Result<Vec<Transferred>, Failure> {
+async fn to_file(stores: &[StoreClient<'_>], args: &ExportArgs) -> Result<Vec<Transferred>, Failure> {
     let failed = |error| cannot_write(&args.file, error);
     if args.file.symlink_metadata().is_ok_and(|existing| !existing.is_file()) {
         return Err(
@@ -67,23 +67,22 @@ async fn to_file(stores: &[Remote<'_>], args: &ExportArgs) -> Result<Vec<Transfe
         );
     }
     if let Ok(existing) = File::open(&args.file)
-        && matches!(Reader::open(existing), Err(ArchiveError::Foreign))
+        && matches!(Reader::open(existing), Err(ArchiveError::NotABackup))
     {
         let failure = failed(io::Error::other("the file exists and is not a backup"));
         return Err(failure.fix("choose another name, or delete the file first"));
     }
-    let folder = args.file.parent().filter(|folder| *folder != Path::new("")).unwrap_or(Path::new("."));
-    let mut file =
-        tempfile::Builder::new().prefix(".orbweave-export-").tempfile_in(folder).map_err(failed)?;
+    let dir = args.file.parent().filter(|dir| *dir != Path::new("")).unwrap_or(Path::new("."));
+    let mut file = tempfile::Builder::new().prefix(".orbweave-export-").tempfile_in(dir).map_err(failed)?;
     let exported = export(stores, args, file.as_file_mut()).await?;
     file.as_file().sync_all().map_err(failed)?;
     file.persist(&args.file).map_err(|e| failed(e.error))?;
-    File::open(folder).and_then(|folder| folder.sync_all()).map_err(failed)?;
+    File::open(dir).and_then(|dir| dir.sync_all()).map_err(failed)?;
     Ok(exported)
 }
 
 async fn export(
-    stores: &[Remote<'_>],
+    stores: &[StoreClient<'_>],
     args: &ExportArgs,
     out: &mut dyn Write,
 ) -> Result<Vec<Transferred>, Failure> {
@@ -115,7 +114,7 @@ impl Export<'_> {
         self.writer.write(record).map_err(|e| cannot_write(&self.args.file, e))
     }
 
-    /// The total is an estimate, since the stores change meanwhile.
+    /// Advances the progress bar. Its total is an estimate, because the stores change during the export.
     fn advance(&self, bytes: u64) {
         self.bar.inc(bytes);
         if self.bar.length() < Some(self.bar.position()) {
@@ -123,7 +122,7 @@ impl Export<'_> {
         }
     }
 
-    async fn store(&mut self, store: &Remote<'_>) -> Result<Transferred, Failure> {
+    async fn store(&mut self, store: &StoreClient<'_>) -> Result<Transferred, Failure> {
         self.write(&Record::Store(store.info.name.clone()))?;
         let (mut total, mut after) = (Transferred::new(store, 0, 0), None);
         loop {
@@ -142,10 +141,10 @@ impl Export<'_> {
         }
     }
 
-    async fn container(&mut self, store: &Remote<'_>) -> Result<Transferred, Failure> {
+    async fn container(&mut self, store: &StoreClient<'_>) -> Result<Transferred, Failure> {
         self.write(&Record::Container(store.info.name.clone()))?;
         let (mut total, mut after) = (Transferred::new(store, 0, 0), None);
-        let retry_for = if self.args.skip_unreadable { SKIP_AFTER } else { RETRY_FOR };
+        let retry_for = if self.args.skip_unreadable { SKIP_AFTER } else { RETRY_TIMEOUT };
         loop {
             let page = store.keys(after.as_deref()).await?;
             // A large object is not requested ahead: its stalled stream would use up the link's window.

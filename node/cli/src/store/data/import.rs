@@ -1,6 +1,6 @@
 //! `store import`.
 
-use super::remote::{Remote, names};
+use super::remote::{StoreClient, format_names};
 use super::{Transferred, is_standard_stream, progress, summary};
 use crate::args::store::{ImportArgs, StoreName};
 use crate::output;
@@ -18,14 +18,14 @@ use std::path::Path;
 /// A batch of entries ends at this many keys, or once it has this many bytes.
 const BATCH_KEYS: usize = 250;
 const BATCH_BYTES: u64 = 256 << 10;
-/// Concurrent batches, and concurrent objects.
+/// Maximum number of concurrent batches, and of concurrent objects.
 const BATCHES_MAX: usize = 4;
 const OBJECTS_MAX: usize = 8;
 
 pub async fn run(client: &Client, args: ImportArgs) -> Result<(), Failure> {
-    let stores = args.name.selected(client).await?;
+    let stores = args.name.resolve(client).await?;
     let backup = verify(&args.file)?;
-    let pairs = pair(&backup.sections, &stores, &args.name)?;
+    let pairs = match_sections(&backup.sections, &stores, &args.name)?;
     for (section, store) in &pairs {
         check_fit(section, store)?;
     }
@@ -49,7 +49,7 @@ pub async fn run(client: &Client, args: ImportArgs) -> Result<(), Failure> {
         imported.push(Transferred::new(store, section.keys, section.bytes));
     }
     drop(bar);
-    output::say(&summary("Imported", &imported, args.output.format)?)
+    output::print(&summary("Imported", &imported, args.output.format)?)
 }
 
 /// Reads the whole file. A pipe is copied to a temporary file first, since the import reads it again.
@@ -69,7 +69,7 @@ fn verify(path: &Path) -> Result<Summary, Failure> {
             false => spool(&mut File::open(path)?)?,
         };
         let bar = progress("verifying", file.metadata()?.len());
-        Summary::of(Reader::open(file)?, &|offset| bar.set_position(offset))
+        Summary::from_reader(Reader::open(file)?, &|offset| bar.set_position(offset))
     };
     read().map_err(|error| {
         let name = if is_stdin { "standard input".into() } else { path.display().to_string() };
@@ -81,7 +81,7 @@ fn verify(path: &Path) -> Result<Summary, Failure> {
             ArchiveError::Version(_) => {
                 failure.fix("import it with the release that exported it, or a later one")
             }
-            ArchiveError::Foreign => failure.fix("if it is compressed or encrypted, unpack it first"),
+            ArchiveError::NotABackup => failure.fix("if it is compressed or encrypted, unpack it first"),
             ArchiveError::Io(_) => failure,
         }
     })
@@ -89,14 +89,15 @@ fn verify(path: &Path) -> Result<Summary, Failure> {
 
 /// Assigns the file's sections to stores of the same name and kind. If `name` selects a store that the file does not
 /// have, the file's only section of that kind is imported under the new name.
-fn pair<'a>(
+fn match_sections<'a>(
     sections: &'a [Section],
-    stores: &'a [Remote<'a>],
+    stores: &'a [StoreClient<'a>],
     name: &StoreName,
-) -> Result<Vec<(&'a Section, &'a Remote<'a>)>, Failure> {
-    let is_same_kind = |section: &Section, store: &Remote| section.is_container == store.info.container;
-    let is_same =
-        |section: &Section, store: &Remote| is_same_kind(section, store) && section.name == store.info.name;
+) -> Result<Vec<(&'a Section, &'a StoreClient<'a>)>, Failure> {
+    let is_same_kind = |section: &Section, store: &StoreClient| section.is_container == store.info.container;
+    let is_same = |section: &Section, store: &StoreClient| {
+        is_same_kind(section, store) && section.name == store.info.name
+    };
     let mut pairs = Vec::new();
     if name.store.is_some() {
         for store in stores {
@@ -117,12 +118,12 @@ fn pair<'a>(
                         false => ("store", "uses.keyvalue"),
                     };
                     let why = format!(
-                        "the file has the {kind} {:?}, and {name} has none of that name in the mesh",
+                        "the file has the {kind} {:?}, but {name} has none with that name in the mesh",
                         section.name
                     );
                     return Err(Failure::new(why).fix(format!(
                         "add it to `{field}` in the manifest and deploy, or import one store at a time into: {}",
-                        names(stores)
+                        format_names(stores)
                     )));
                 }
             }
@@ -131,7 +132,7 @@ fn pair<'a>(
     if pairs.is_empty() {
         let found: Vec<String> = sections.iter().map(|section| format!("{:?}", section.name)).collect();
         return Err(Failure::new(format!(
-            "no store of the file matches {name}: it has {}",
+            "no store in the file matches {name}: the file has {}",
             found.join(", ")
         ))
         .fix("import into a store of the same name and kind; to rename a store, export it alone"));
@@ -139,14 +140,14 @@ fn pair<'a>(
     Ok(pairs)
 }
 
-fn check_fit(section: &Section, store: &Remote) -> Result<(), Failure> {
+fn check_fit(section: &Section, store: &StoreClient) -> Result<(), Failure> {
     match store.info.bytes_max {
         Some(limit) if section.cost <= limit => Ok(()),
         Some(limit) => {
             let (needed, limit) = (output::bytes(section.cost), output::bytes(limit));
             let mib = section.cost.div_ceil(1 << 20);
             Err(Failure::new(format!(
-                "{store} may hold {limit}, and the backup needs {needed}, so nothing was imported"
+                "{store} is limited to {limit}, but the backup needs {needed}, so nothing was imported"
             ))
             .fix(format!("raise its limit in the manifest to at least `{{ mesh: {mib}Mi }}`, and deploy")))
         }
@@ -155,7 +156,7 @@ fn check_fit(section: &Section, store: &Remote) -> Result<(), Failure> {
     }
 }
 
-async fn is_empty(store: &Remote<'_>) -> Result<bool, Failure> {
+async fn is_empty(store: &StoreClient<'_>) -> Result<bool, Failure> {
     let mut after = None;
     loop {
         let page = store.keys(after.as_deref()).await?;
@@ -173,7 +174,7 @@ struct Records {
 }
 
 impl Records {
-    fn of(section: &Section) -> Self {
+    fn new(section: &Section) -> Self {
         Self { reader: section.start.clone(), end: section.end }
     }
 
@@ -182,7 +183,7 @@ impl Records {
         record.map_err(|error| Failure::new(format!("the file changed after it was verified: {error}")))
     }
 
-    /// The next key or object name.
+    /// Returns the next key or object name.
     fn next_key(&mut self) -> Result<Option<String>, Failure> {
         while let Some(record) = self.next()? {
             if let Record::Entry(key, _) | Record::Object(key) = record {
@@ -192,7 +193,7 @@ impl Records {
         Ok(None)
     }
 
-    /// The next entries, and their length in the file.
+    /// Returns the next batch of entries, and its length in the file.
     fn next_batch(&mut self) -> Result<Option<(Page, u64)>, Failure> {
         let (mut page, mut keys, start) = (Page::default(), 0, self.reader.offset());
         while keys < BATCH_KEYS
@@ -208,14 +209,14 @@ impl Records {
 
 async fn import(
     section: &Section,
-    store: &Remote<'_>,
+    store: &StoreClient<'_>,
     replace: bool,
     bar: &ProgressBar,
 ) -> Result<(), Failure> {
     if replace {
-        delete_others(section, store).await?;
+        delete_keys_not_in_backup(section, store).await?;
     }
-    let mut records = Records::of(section);
+    let mut records = Records::new(section);
     if !section.is_container {
         let batches = stream::iter(std::iter::from_fn(|| records.next_batch().transpose()));
         let write =
@@ -232,7 +233,7 @@ async fn import(
     Ok(())
 }
 
-/// The bytes of the object whose data starts at `reader`. An error aborts the upload.
+/// Streams the bytes of the object whose data starts at `reader`. An error aborts the upload.
 fn object_body(mut reader: Reader, bar: ProgressBar) -> impl futures::Stream<Item = io::Result<Bytes>> {
     let chunks = std::iter::from_fn(move || match reader.read() {
         Ok(Record::Data(bytes)) => {
@@ -246,8 +247,8 @@ fn object_body(mut reader: Reader, bar: ProgressBar) -> impl futures::Stream<Ite
 }
 
 /// Deletes the store's keys that the file does not have. Both are in ascending order.
-async fn delete_others(section: &Section, store: &Remote<'_>) -> Result<(), Failure> {
-    let mut records = Records::of(section);
+async fn delete_keys_not_in_backup(section: &Section, store: &StoreClient<'_>) -> Result<(), Failure> {
+    let mut records = Records::new(section);
     let (mut wanted, mut after) = (records.next_key()?, None);
     loop {
         let (page, mut others) = (store.keys(after.as_deref()).await?, Vec::new());

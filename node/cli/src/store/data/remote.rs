@@ -17,19 +17,19 @@ use std::sync::Once;
 use std::time::{Duration, Instant};
 
 /// How long a request is retried while the store is unavailable.
-pub const RETRY_FOR: Duration = Duration::from_secs(60);
-const RETRY_AFTER: Duration = Duration::from_millis(250);
+pub const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
+const RETRY_DELAY: Duration = Duration::from_millis(250);
 
 impl StoreName {
-    /// The stores and containers that it names: at least one.
-    pub async fn selected<'a>(&self, client: &'a Client) -> Result<Vec<Remote<'a>>, Failure> {
+    /// Returns the stores and containers that this name selects. Fails if there are none.
+    pub async fn resolve<'a>(&self, client: &'a Client) -> Result<Vec<StoreClient<'a>>, Failure> {
         let stores: Vec<StoreInfo> = client.get(&format!("/v1/store-data/{}", self.owner)).await?;
-        let stores = stores.into_iter().map(|info| Remote { client, owner: self.owner.clone(), info });
-        let is_named = |store: &Remote| self.store.as_ref().is_none_or(|name| *name == store.info.name);
+        let stores = stores.into_iter().map(|info| StoreClient { client, owner: self.owner.clone(), info });
+        let is_named = |store: &StoreClient| self.store.as_ref().is_none_or(|name| *name == store.info.name);
         let (selected, others): (Vec<_>, Vec<_>) = stores.partition(is_named);
         if selected.is_empty() {
             return Err(Failure::new(format!("there is no store {self}"))
-                .fix(format!("name one of these: {}", names(&others))));
+                .fix(format!("name one of these: {}", format_names(&others))));
         }
         for store in selected.iter().filter(|store| store.info.bytes_max.is_none()) {
             output::warn(&format!(
@@ -40,19 +40,19 @@ impl StoreName {
     }
 }
 
-/// Their names, for a message.
-pub fn names(stores: &[Remote]) -> String {
-    stores.iter().map(Remote::to_string).collect::<Vec<_>>().join(", ")
+/// Formats the stores' names as a comma-separated list.
+pub fn format_names(stores: &[StoreClient]) -> String {
+    stores.iter().map(StoreClient::to_string).collect::<Vec<_>>().join(", ")
 }
 
-/// One store or container.
-pub struct Remote<'a> {
+/// A client for one store or container.
+pub struct StoreClient<'a> {
     client: &'a Client,
     owner: WorkloadName,
     pub info: StoreInfo,
 }
 
-impl fmt::Display for Remote<'_> {
+impl fmt::Display for StoreClient<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}/{}", SharedName::display_owner(&self.owner), self.info.name)
     }
@@ -62,12 +62,12 @@ fn has_status(error: &ClientError, status: StatusCode) -> bool {
     matches!(error, ClientError::Refused(refusal) if refusal.status == status)
 }
 
-/// Whether an operation was not applied or is indeterminate.
+/// Returns whether the store was unavailable, so that the operation was not applied or is indeterminate.
 pub fn is_unavailable(error: &ClientError) -> bool {
     has_status(error, StatusCode::SERVICE_UNAVAILABLE)
 }
 
-/// Repeats an idempotent request while the store is unavailable, for a time after the first failure.
+/// Retries an idempotent request while the store is unavailable, for up to `time` after the first failure.
 async fn retry<T>(
     time: Duration,
     request: impl AsyncFn() -> Result<T, ClientError>,
@@ -80,13 +80,13 @@ async fn retry<T>(
                     && first_failure.get_or_insert_with(Instant::now).elapsed() < time =>
             {
                 static NOTICE: Once = Once::new();
-                if time == RETRY_FOR {
+                if time == RETRY_TIMEOUT {
                     let seconds = time.as_secs();
                     NOTICE.call_once(|| {
                         output::note(&format!("The store is unavailable; retrying for {seconds} s."))
                     });
                 }
-                tokio::time::sleep(RETRY_AFTER).await;
+                tokio::time::sleep(RETRY_DELAY).await;
             }
             result => return result,
         }
@@ -104,7 +104,7 @@ fn percent_encoded(text: &str) -> String {
     })
 }
 
-impl Remote<'_> {
+impl StoreClient<'_> {
     fn path(&self, route: &str, parameter: &str, value: Option<&str>) -> String {
         let (Self { owner, info, .. }, store) = (self, percent_encoded(&self.info.name));
         let parameter =
@@ -112,28 +112,28 @@ impl Remote<'_> {
         format!("/v1/store-data/{owner}/{route}?store={store}&container={}{parameter}", info.container)
     }
 
-    /// An error with the store's name.
+    /// Converts a client error to a failure that names the store.
     pub fn failure(&self, error: ClientError) -> Failure {
         let is_unavailable = is_unavailable(&error);
         let failure = Failure::from(error).about(self);
         if is_unavailable { failure.fix("see the store's health in `orbweave store ls`") } else { failure }
     }
 
-    /// The keys after a cursor.
+    /// Fetches the page of keys after a cursor.
     pub async fn keys(&self, after: Option<&str>) -> Result<KeyPage, Failure> {
         let path = self.path("keys", "after", after);
-        retry(RETRY_FOR, async || self.client.get(&path).await).await.map_err(|e| self.failure(e))
+        retry(RETRY_TIMEOUT, async || self.client.get(&path).await).await.map_err(|e| self.failure(e))
     }
 
-    /// The keys and values after a cursor.
+    /// Fetches the page of keys and values after a cursor.
     pub async fn entries(&self, after: Option<&str>) -> Result<Page, Failure> {
         let path = self.path("entries", "after", after);
-        let bytes = retry(RETRY_FOR, async || self.client.get_bytes(&path).await).await;
+        let bytes = retry(RETRY_TIMEOUT, async || self.client.get_bytes(&path).await).await;
         let page = Page::from_bytes(&bytes.map_err(|e| self.failure(e))?);
         page.map_err(|e| self.failure(ClientError::Malformed(e.to_string())))
     }
 
-    /// A value or an object, if it exists.
+    /// Streams a value or an object. Returns `None` if it does not exist.
     pub async fn value(&self, key: &str, retry_for: Duration) -> Result<Option<Pieces>, ClientError> {
         let path = self.path("value", "key", Some(key));
         match retry(retry_for, async || self.client.get_pieces(&path).await).await {
@@ -142,10 +142,10 @@ impl Remote<'_> {
         }
     }
 
-    /// Sets keys.
+    /// Writes a page of keys and values.
     pub async fn write_entries(&self, page: &Page) -> Result<(), Failure> {
         let (path, body) = (self.path("entries", "", None), Bytes::from(page.to_bytes()));
-        let written = retry(RETRY_FOR, async || self.client.post_bytes(&path, body.clone()).await).await;
+        let written = retry(RETRY_TIMEOUT, async || self.client.post_bytes(&path, body.clone()).await).await;
         written.map(drop).map_err(|e| self.failure(e))
     }
 
@@ -156,7 +156,7 @@ impl Remote<'_> {
         body: impl Fn() -> BoxStream<'static, std::io::Result<Bytes>>,
     ) -> Result<(), Failure> {
         let path = self.path("object", "key", Some(name));
-        retry(RETRY_FOR, async || self.client.post_stream(&path, body()).await)
+        retry(RETRY_TIMEOUT, async || self.client.post_stream(&path, body()).await)
             .await
             .map_err(|e| self.failure(e))
     }
@@ -164,6 +164,6 @@ impl Remote<'_> {
     /// Deletes keys or objects.
     pub async fn delete(&self, keys: &[String]) -> Result<(), Failure> {
         let path = self.path("deletions", "", None);
-        retry(RETRY_FOR, async || self.client.post(&path, &keys).await).await.map_err(|e| self.failure(e))
+        retry(RETRY_TIMEOUT, async || self.client.post(&path, &keys).await).await.map_err(|e| self.failure(e))
     }
 }

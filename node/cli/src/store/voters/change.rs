@@ -1,11 +1,11 @@
-//! `voters --to`, `--replace` and `--wait`.
+//! Changes a workload's voters: `voters --to`, `--replace` and `--wait`.
 
 use super::{Voters, ids, is_live, may_vote};
 use crate::args::{VotersArgs, VotersFlags};
 use crate::client::interrupt::unless_interrupted;
-use crate::client::naming::no_workload;
+use crate::client::naming::workload_not_found;
 use crate::client::nodes::find_in_any_zone;
-use crate::client::workloads::{options_of, spec_of, submit_with};
+use crate::client::workloads::{fetch_options, fetch_spec, submit_with_options};
 use crate::output::progress::Progress;
 use crate::{output, signing};
 use orbweave_api::Client;
@@ -27,10 +27,10 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// Without `--wait`, the time for the voters to start the change.
+/// Maximum time for the voters to start the change when `--wait` is not given.
 const START_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Returns the voters once the change has started, or with `--wait` once it is complete.
+/// Requests the change, and returns the voters once it has started or, with `--wait`, completed.
 pub(super) async fn run(
     client: &Client,
     dir: &StateDir,
@@ -42,13 +42,13 @@ pub(super) async fn run(
     let is_requested = args.replace || !args.to.is_empty();
     if is_requested && !is_majority(&voters.current, is_live) {
         return Err(Failure::new(format!(
-            "most of the voters of {shown} cannot be reached, and choosing new ones needs a majority"
+            "a majority of the voters of {shown} is unreachable, and choosing new voters needs a majority"
         ))
-        .fix(format!("start one of them again; if they are lost for good: orbweave store recover {shown}")));
+        .fix(format!("restart one of them; if they are permanently lost: orbweave store recover {shown}")));
     }
     let target = match args.replace {
         true => replacements(client, name, &voters, nodes).await?,
-        false if is_requested => named(client, &args.to, &voters).await?,
+        false if is_requested => resolve_targets(client, &args.to, &voters).await?,
         false => voters.sets.voters.clone(),
     };
     if !args.to.is_empty() && target.len() < COPIES {
@@ -57,7 +57,7 @@ pub(super) async fn run(
              `orbweave voters {shown} --replace`"
         ));
     }
-    let operator = if !same(&target, &voters.sets.voters) {
+    let operator = if !is_same_set(&target, &voters.sets.voters) {
         Some(signing::operator_key(dir, args.operator_key.as_deref())?)
     } else {
         if args.replace && voters.sets.before.is_empty() {
@@ -75,11 +75,13 @@ pub(super) async fn run(
         None
     };
     let hint = || format!("the change continues: see `orbweave voters {shown}`");
-    unless_interrupted(follow(client, name, (&target, operator.as_ref()), flags, voters), hint).await
+    unless_interrupted(request_and_wait(client, name, (&target, operator.as_ref()), flags, voters), hint)
+        .await
 }
 
-/// Requests `target` if there is a key, again whenever another change overtakes the request, and waits.
-async fn follow(
+/// Requests `target` as the new voters if an operator key is given, and waits for the change. Repeats the
+/// request whenever another change supersedes it.
+async fn request_and_wait(
     client: &Client,
     name: &WorkloadName,
     (target, operator): (&[NodeId], Option<&SecretKey>),
@@ -92,14 +94,14 @@ async fn follow(
     loop {
         let set = voters.group.as_ref().map(|group| group.set);
         let is_settled = voters.sets.before.is_empty();
-        let is_started = operator.is_none() || same(target, &voters.sets.voters);
-        // The mesh may already be growing a set of fewer than three.
-        let is_past = requested_after.is_some() && same(target, &voters.sets.before);
-        if is_past || (is_started && (is_settled || !flags.wait)) {
+        let is_started = operator.is_none() || is_same_set(target, &voters.sets.voters);
+        // The mesh may already have started to grow a requested set of fewer than three voters.
+        let is_superseded = requested_after.is_some() && is_same_set(target, &voters.sets.before);
+        if is_superseded || (is_started && (is_settled || !flags.wait)) {
             return Ok(voters);
         }
         if let Some(operator) = operator.filter(|_| !is_started && requested_after != Some(set)) {
-            request(client, operator, name, &voters, target).await?;
+            request_change(client, operator, name, &voters, target).await?;
             requested_after = Some(set);
         }
         let state = match voters.group.as_ref().and_then(|group| group.change.as_ref()) {
@@ -109,17 +111,18 @@ async fn follow(
         };
         progress.show(&state);
         if started.elapsed() >= timeout {
-            return Err(Failure::new(format!("after {}, {state}", Span(timeout))).fix(format!(
-                "the request stays in force: see `orbweave voters {shown}` and `orbweave doctor`"
+            return Err(Failure::new(format!("timed out after {}: {state}", Span(timeout))).fix(format!(
+                "the request remains in effect: see `orbweave voters {shown}` and `orbweave doctor`"
             )));
         }
         tokio::time::sleep(POLL_INTERVAL).await;
-        voters = Voters::of(client, name).await?;
+        voters = Voters::fetch(client, name).await?;
     }
 }
 
-/// Submits an order, or a new specification if the node or too many voters are too old for orders.
-async fn request(
+/// Submits a voter order, or a new specification if the node or too many voters are too old to support
+/// orders.
+async fn request_change(
     client: &Client,
     operator: &SecretKey,
     name: &WorkloadName,
@@ -127,16 +130,18 @@ async fn request(
     target: &[NodeId],
 ) -> Result<(), Failure> {
     let status: Status = client.get("/v1/status").await?;
-    let takes_orders = is_majority(&voters.current, |voter| is_live(voter) && !voter.too_old);
-    if let Some(group) = voters.group.as_ref().filter(|_| takes_orders) {
+    let supports_orders = is_majority(&voters.current, |voter| is_live(voter) && !voter.too_old);
+    if let Some(group) = voters.group.as_ref().filter(|_| supports_orders) {
         let order = VoterOrder { after: group.set.0, voters: target.to_vec() }.encode();
         let hlc = Hlc { wall: Wall(output::now_ms()), count: 0 };
         let record = Record::sign(operator, status.mesh, RecordKind::VOTER_ORDER, name.as_str(), hlc, order);
         client.post_bytes("/v1/records", record.into()).await?;
         return Ok(());
     }
-    let Some(known) = spec_of(client, name).await? else { return Err(no_workload(client, name).await) };
-    let mut options = options_of(client, name).await?;
+    let Some(known) = fetch_spec(client, name).await? else {
+        return Err(workload_not_found(client, name).await);
+    };
+    let mut options = fetch_options(client, name).await?;
     let exclusive = known.exclusive.as_ref().map(|exclusive| exclusive.followed_by(target.to_vec()));
     if let (None, Some(stores)) = (&exclusive, &mut options.stores) {
         output::warn(
@@ -146,28 +151,30 @@ async fn request(
         stores.voters = stores.voters.followed_by(target.to_vec());
     }
     let spec = WorkloadSpec { generation: known.generation + 1, exclusive, ..known };
-    submit_with(client, operator, status.mesh, name, (&spec, &options)).await
+    submit_with_options(client, operator, status.mesh, name, (&spec, &options)).await
 }
 
 fn is_exclusive(voters: &Voters) -> bool {
     voters.group.as_ref().map_or(voters.sets.lease_ms != 0, |group| group.kind == GroupKind::Exclusive)
 }
 
-/// The zone to which the voters of exclusive work are confined.
+/// Returns the zone to which the voters of exclusive work are confined, or `None` for the voters of stores.
 fn fixed_zone(voters: &Voters) -> Option<&str> {
     voters.current.iter().find_map(|voter| voter.zone.as_deref()).filter(|_| is_exclusive(voters))
 }
 
 /// Resolves and validates the nodes of `--to`.
-async fn named(client: &Client, names: &[String], voters: &Voters) -> Result<Vec<NodeId>, Failure> {
+async fn resolve_targets(client: &Client, names: &[String], voters: &Voters) -> Result<Vec<NodeId>, Failure> {
     let mut target = Vec::new();
     for name in names {
         let node = find_in_any_zone(client, name).await?;
         if !may_vote(&node) {
             let (why, fix) = match node.service {
-                _ if node.scheduled => ("is on scheduled links", "name nodes on land".to_owned()),
+                _ if node.scheduled => {
+                    ("is on scheduled links", "choose nodes that are not on scheduled links".to_owned())
+                }
                 Service::Open => {
-                    ("is not alive", "name nodes that `orbweave nodes` shows as alive".to_owned())
+                    ("is not alive", "choose nodes that `orbweave nodes` shows as alive".to_owned())
                 }
                 _ => ("is out of service", format!("orbweave uncordon {}", node.name)),
             };
@@ -175,10 +182,10 @@ async fn named(client: &Client, names: &[String], voters: &Voters) -> Result<Vec
         }
         if let Some(zone) = fixed_zone(voters).filter(|zone| *zone != node.zone) {
             let why = format!(
-                "{} is in zone {}, and the voters of exclusive work stay in one zone",
+                "{} is in zone {}, but the voters of exclusive work must stay in one zone",
                 node.name, node.zone
             );
-            return Err(Failure::new(why).fix(format!("name nodes of zone {zone}")));
+            return Err(Failure::new(why).fix(format!("choose nodes in zone {zone}")));
         }
         target.push(node.id);
     }
@@ -188,7 +195,7 @@ async fn named(client: &Client, names: &[String], voters: &Voters) -> Result<Vec
     Ok(target)
 }
 
-/// The voters after `--replace`.
+/// Returns the target voter set for `--replace`.
 async fn replacements(
     client: &Client,
     name: &WorkloadName,
@@ -206,23 +213,25 @@ async fn replacements(
         preferred = client.get(&format!("/v1/workloads/{name}/store-voters?acrossZones=false")).await?;
     }
     let fits = |node: &&NodeView| may_vote(node) && fixed_zone(voters).is_none_or(|zone| zone == node.zone);
-    let able: Vec<(NodeId, &str)> = nodes.iter().filter(fits).map(|node| (node.id, &*node.zone)).collect();
+    let eligible: Vec<(NodeId, &str)> =
+        nodes.iter().filter(fits).map(|node| (node.id, &*node.zone)).collect();
     let zones: BTreeSet<&str> = voters.current.iter().filter_map(|voter| voter.zone.as_deref()).collect();
-    Ok(replaced(name, (&ids(&voters.current), zones.len() > 1), &able, &preferred))
+    Ok(next_voter_set(name, (&ids(&voters.current), zones.len() > 1), &eligible, &preferred))
 }
 
-/// Keeps the voters that are `able` and fills up to three or more. A set that spans zones takes unused zones first,
-/// and any other its own zone. Then `preferred` nodes come first.
-fn replaced(
+/// Computes the next voter set: keeps the voters that are `eligible`, and adds spare nodes up to the current
+/// size, or at least three. A set that spans zones prefers unused zones; any other set prefers its own zone.
+/// Among equal candidates, `preferred` nodes come first.
+fn next_voter_set(
     name: &WorkloadName,
     (voters, spans_zones): (&[NodeId], bool),
-    able: &[(NodeId, &str)],
+    eligible: &[(NodeId, &str)],
     preferred: &[NodeId],
 ) -> Vec<NodeId> {
-    let zone_of = |node: &NodeId| able.iter().find(|(id, _)| id == node).map(|(_, zone)| *zone);
+    let zone_of = |node: &NodeId| eligible.iter().find(|(id, _)| id == node).map(|(_, zone)| *zone);
     let mut next: Vec<NodeId> = voters.iter().copied().filter(|voter| zone_of(voter).is_some()).collect();
-    let spare = able.iter().map(|(id, _)| *id).filter(|node| !voters.contains(node));
-    let mut spare = rank::placers(name.as_str(), 0, spare, able.len());
+    let spare = eligible.iter().map(|(id, _)| *id).filter(|node| !voters.contains(node));
+    let mut spare = rank::placers(name.as_str(), 0, spare, eligible.len());
     spare.sort_by_key(|node| !preferred.contains(node));
     while next.len() < voters.len().max(COPIES) && !spare.is_empty() {
         let fits = |node: &NodeId| next.iter().all(|kept| zone_of(kept) != zone_of(node)) == spans_zones;
@@ -234,7 +243,7 @@ fn replaced(
         return voters.to_vec();
     }
     if next.len() == 2 {
-        // A majority of two is both, so the second only adds a way to fail.
+        // A majority of two needs both, so a second voter only adds a point of failure.
         next.pop();
     }
     next
@@ -244,7 +253,7 @@ fn is_majority(voters: &[VoterView], counts: impl Fn(&VoterView) -> bool) -> boo
     voters.iter().filter(|voter| counts(voter)).count() > voters.len() / 2
 }
 
-fn same(a: &[NodeId], b: &[NodeId]) -> bool {
+fn is_same_set(a: &[NodeId], b: &[NodeId]) -> bool {
     a.iter().collect::<BTreeSet<_>>() == b.iter().collect()
 }
 
@@ -256,15 +265,18 @@ mod tests {
     fn a_replacement_comes_from_the_zone_that_lost_its_voter() {
         let (name, node) = ("kv".parse().unwrap(), |n| NodeId([n; 32]));
         let voters = [node(1), node(2), node(3)];
-        let mut able: Vec<_> = (4..20).map(|n| (node(n), "east")).collect();
-        able.extend([(node(1), "east"), (node(2), "west"), (node(20), "north")]);
-        assert_eq!(replaced(&name, (&voters, true), &able, &[node(7)]), [node(1), node(2), node(20)]);
+        let mut eligible: Vec<_> = (4..20).map(|n| (node(n), "east")).collect();
+        eligible.extend([(node(1), "east"), (node(2), "west"), (node(20), "north")]);
         assert_eq!(
-            replaced(&name, (&voters, false), &able, &[node(20), node(7)]),
+            next_voter_set(&name, (&voters, true), &eligible, &[node(7)]),
+            [node(1), node(2), node(20)]
+        );
+        assert_eq!(
+            next_voter_set(&name, (&voters, false), &eligible, &[node(20), node(7)]),
             [node(1), node(2), node(7)]
         );
         let two = [(node(1), "east"), (node(2), "west")];
-        assert_eq!(replaced(&name, (&voters, true), &two, &[]), voters);
-        assert_eq!(replaced(&name, (&[node(1)], false), &two, &[]), [node(1)]);
+        assert_eq!(next_voter_set(&name, (&voters, true), &two, &[]), voters);
+        assert_eq!(next_voter_set(&name, (&[node(1)], false), &two, &[]), [node(1)]);
     }
 }

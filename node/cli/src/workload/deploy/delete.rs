@@ -2,8 +2,8 @@
 
 use super::shared;
 use crate::args::DeleteArgs;
-use crate::client::naming::{no_workload, parts_of};
-use crate::client::workloads::{options_of, spec_of, submit_with};
+use crate::client::naming::{application_workloads, workload_not_found};
+use crate::client::workloads::{fetch_options, fetch_spec, submit_with_options};
 use crate::workload::{manifests, provider};
 use crate::{output, signing};
 use orbweave_api::Client;
@@ -24,8 +24,8 @@ pub async fn delete(client: &Client, dir: &StateDir, args: DeleteArgs) -> Result
     let operator = signing::operator_key(dir, args.operator_key.as_deref())?;
     let mut names: Vec<_> = args.names.into_iter().map(|name| (name, None)).collect();
     if let Some(path) = &args.file {
-        let described = manifests::workloads(path, false)?.into_iter().next();
-        names.extend(described.map(|file| {
+        let first_file = manifests::read_workloads(path, false)?.into_iter().next();
+        names.extend(first_file.map(|file| {
             let metadata = file.manifest.metadata;
             (file.application.unwrap_or(metadata.name), Some(metadata.namespace))
         }));
@@ -33,38 +33,39 @@ pub async fn delete(client: &Client, dir: &StateDir, args: DeleteArgs) -> Result
     // Everything is checked before anything is deleted.
     let (mut workloads, mut stores) = (BTreeSet::new(), BTreeSet::new());
     for (name, namespace) in names {
-        let is_deployed = spec_of(client, &name).await?.is_some_and(|spec| !spec.deleted);
-        match SharedName::of_owner(&name).filter(|_| !is_deployed) {
+        let is_deployed = fetch_spec(client, &name).await?.is_some_and(|spec| !spec.deleted);
+        match SharedName::from_owner(&name).filter(|_| !is_deployed) {
             Some(store) => drop(stores.insert(store)),
             None => {
                 let targets = if is_deployed {
                     vec![name.clone()]
                 } else {
-                    other_targets(client, name.clone(), args.data).await?
+                    resolve_undeployed_name(client, name.clone(), args.data).await?
                 };
-                workloads.extend(in_one_namespace(client, &name, targets, namespace).await?);
+                workloads.extend(restrict_to_namespace(client, &name, targets, namespace).await?);
             }
         }
     }
     let leaving: Vec<&WorkloadName> = workloads.iter().collect();
     for store in &stores {
-        check_store(client, store, &leaving, args.data).await?;
+        check_store_deletable(client, store, &leaving, args.data).await?;
     }
 
     let mut used = BTreeSet::new();
     for name in &workloads {
-        used.extend(options_of(client, name).await?.uses.iter().flat_map(|uses| uses.shared()));
+        used.extend(fetch_options(client, name).await?.uses.iter().flat_map(|uses| uses.shared()));
         delete_one(client, &operator, name, args.data).await?;
-        output::say(&format!("Deleted {name}\n"))?;
+        output::print(&format!("Deleted {name}\n"))?;
         if !args.data && keeps_data(client, name).await? {
             output::note(&format!(
-                "what it keeps in the mesh stays for the next deployment: `orbweave delete {name} --data` deletes that too"
+                "its data in the mesh is kept for the next deployment: `orbweave delete {name} --data` \
+                 deletes it"
             ));
         }
     }
     for store in &stores {
         delete_one(client, &operator, store.owner(), true).await?;
-        output::say(&format!("Deleted {store}\n"))?;
+        output::print(&format!("Deleted {store}\n"))?;
     }
     for store in used.difference(&stores) {
         let users = shared::users(client, store, &[]).await?;
@@ -80,31 +81,31 @@ pub async fn delete(client: &Client, dir: &StateDir, args: DeleteArgs) -> Result
 }
 
 /// Resolves a name that no deployed workload has: a deleted workload, or the parts of an application.
-async fn other_targets(
+async fn resolve_undeployed_name(
     client: &Client,
     name: WorkloadName,
     with_data: bool,
 ) -> Result<Vec<WorkloadName>, Failure> {
-    if with_data && (options_of(client, &name).await?.uses.is_some() || keeps_data(client, &name).await?) {
+    if with_data && (fetch_options(client, &name).await?.uses.is_some() || keeps_data(client, &name).await?) {
         return Ok(vec![name]);
     }
-    let mut targets = parts_of(client, &name).await?;
+    let mut targets = application_workloads(client, &name).await?;
     if with_data {
         let all: Vec<WorkloadView> = client.get("/v1/workloads").await?;
         let has_parts = !targets.is_empty();
         for workload in all.into_iter().filter(|workload| workload.deleted) {
             let is_named =
                 workload.application.as_ref() == Some(&name) || (workload.name == name && !has_parts);
-            if is_named && options_of(client, &workload.name).await?.drops_stores != Some(true) {
+            if is_named && fetch_options(client, &workload.name).await?.drops_stores != Some(true) {
                 targets.push(workload.name);
             }
         }
     }
-    if targets.is_empty() { Err(no_workload(client, &name).await) } else { Ok(targets) }
+    if targets.is_empty() { Err(workload_not_found(client, &name).await) } else { Ok(targets) }
 }
 
 /// Limits the targets of a name to the manifest's namespace, or without a manifest to a single namespace.
-async fn in_one_namespace(
+async fn restrict_to_namespace(
     client: &Client,
     name: &WorkloadName,
     targets: Vec<WorkloadName>,
@@ -113,9 +114,10 @@ async fn in_one_namespace(
     let (is_stated, mut own, mut foreign) = (namespace.is_some(), Vec::new(), None);
     for target in targets {
         // A deletion by an older version has no namespace.
-        let known =
-            spec_of(client, &target).await?.filter(|known| !known.deleted || known.namespace.is_some());
-        match known.map(|known| known.namespace()) {
+        let current = fetch_spec(client, &target)
+            .await?
+            .filter(|current| !current.deleted || current.namespace.is_some());
+        match current.map(|current| current.namespace()) {
             Some(holder) if holder != *namespace.get_or_insert_with(|| holder.clone()) => {
                 foreign = Some(holder)
             }
@@ -135,7 +137,7 @@ async fn in_one_namespace(
     }
 }
 
-async fn check_store(
+async fn check_store_deletable(
     client: &Client,
     store: &SharedName,
     leaving: &[&WorkloadName],
@@ -155,9 +157,9 @@ async fn check_store(
     Ok(())
 }
 
-/// Whether the mesh stores data of a workload, deleted or not.
+/// Returns whether the mesh stores data of a workload, even a deleted one.
 async fn keeps_data(client: &Client, name: &WorkloadName) -> Result<bool, Failure> {
-    let options = options_of(client, name).await?;
+    let options = fetch_options(client, name).await?;
     Ok(options.stores.is_some() && options.drops_stores != Some(true))
 }
 
@@ -169,29 +171,31 @@ pub async fn delete_one(
     with_data: bool,
 ) -> Result<(), Failure> {
     let status: Status = client.get("/v1/status").await?;
-    let Some(known) = spec_of(client, name).await? else { return Err(no_workload(client, name).await) };
-    if with_data && known.exclusive.is_some() {
+    let Some(current) = fetch_spec(client, name).await? else {
+        return Err(workload_not_found(client, name).await);
+    };
+    if with_data && current.exclusive.is_some() {
         output::warn(&format!("{name} is exclusive: --data does not delete its data or free its name"));
     }
     let spec = WorkloadSpec {
         // Explicit also for the default namespace: deletions by older versions have none.
-        namespace: if known.deleted { known.namespace.clone() } else { Some(known.namespace()) },
+        namespace: if current.deleted { current.namespace.clone() } else { Some(current.namespace()) },
         // So that `delete APPLICATION --data` finds it later.
-        part_of: known.part_of.map(|part| PartOf { generation: NO_GENERATION, ..part }),
+        part_of: current.part_of.map(|part| PartOf { generation: NO_GENERATION, ..part }),
         // The next deploy of this name uses the same voters.
-        exclusive: known.exclusive,
-        ..WorkloadSpec::deletion(known.generation + 1)
+        exclusive: current.exclusive,
+        ..WorkloadSpec::deletion(current.generation + 1)
     };
     let mut options = WorkloadOptions::default();
-    let before = options_of(client, name).await?;
+    let before = fetch_options(client, name).await?;
     if let Some(uses) = before.uses.filter(|_| !with_data) {
-        provider::no_copy_under_way(name, &uses)?;
-        options.uses = Some(uses.into_kept()).filter(|uses| !uses.is_empty());
+        provider::ensure_no_copy_in_progress(name, &uses)?;
+        options.uses = Some(uses.into_retained()).filter(|uses| !uses.is_empty());
     }
     options.stores = before.stores;
     options.across_zones = before.across_zones.filter(|_| !with_data);
     options.drops_stores = with_data.then_some(true);
-    submit_with(client, operator, status.mesh, name, (&spec, &options)).await
+    submit_with_options(client, operator, status.mesh, name, (&spec, &options)).await
 }
 
 /// Refuses to take a name, and the data kept under it, from another namespace. The node checks this too, but only
@@ -199,17 +203,17 @@ pub async fn delete_one(
 pub fn check_namespace(
     name: &WorkloadName,
     wanted: &Namespace,
-    known: &WorkloadSpec,
+    current: &WorkloadSpec,
     options: &WorkloadOptions,
 ) -> Result<(), Failure> {
     let (has_data, holder) =
-        (options.stores.is_some() && options.drops_stores != Some(true), known.namespace());
-    let is_exclusive = known.exclusive.is_some();
-    let is_held = !known.deleted || ((has_data || is_exclusive) && known.namespace.is_some());
+        (options.stores.is_some() && options.drops_stores != Some(true), current.namespace());
+    let is_exclusive = current.exclusive.is_some();
+    let is_held = !current.deleted || ((has_data || is_exclusive) && current.namespace.is_some());
     if !is_held || holder == *wanted {
         return Ok(());
     }
-    let what = if known.deleted { "the kept data of a deleted workload" } else { "a workload" };
+    let what = if current.deleted { "the kept data of a deleted workload" } else { "a workload" };
     let failure = Failure::new(format!(
         "cannot deploy {name} in the namespace {wanted}: the name belongs to {what} in the namespace {holder}"
     ));

@@ -1,7 +1,7 @@
-//! Workloads that a manifest names beside its own. One that is not there is no error, since it may come
-//! later; but it may as well be a slip.
+//! Warns about a manifest's references to workloads that do not exist. This is not an error, because they may
+//! be deployed later, but it may be a typo.
 
-use super::Prepared;
+use super::PreparedWorkload;
 use crate::client::naming;
 use crate::output;
 use orbweave_api::Client;
@@ -10,23 +10,24 @@ use orbweave_model::WorkloadName;
 use orbweave_scheduler::policy::Target;
 use std::collections::BTreeSet;
 
-/// Says which of them are not there, what was perhaps meant, and what comes of it until they are.
-pub async fn warn_of_missing(client: &Client, workloads: &[Prepared]) {
-    let mentions = workloads.iter().flat_map(|prepared| of(&prepared.spec));
-    let others = mentions.filter(|(name, _)| workloads.iter().all(|prepared| prepared.name() != *name));
-    for (missing, then) in naming::missing(client, others.collect()).await {
-        output::note(&format!("{missing}; {then} until then"));
+/// Prints a note for each referenced workload that does not exist, with a suggested name and the effect until
+/// it is deployed.
+pub async fn warn_of_missing(client: &Client, workloads: &[PreparedWorkload]) {
+    let referenced = workloads.iter().flat_map(|prepared| referenced_workloads(&prepared.spec));
+    let others = referenced.filter(|(name, _)| workloads.iter().all(|prepared| prepared.name() != *name));
+    for (missing, effect) in naming::describe_missing(client, others.collect()).await {
+        output::note(&format!("{missing}; until then, {effect}"));
     }
 }
 
-/// The names, each with what comes of it while nothing has it.
-fn of(spec: &WorkloadSpec) -> BTreeSet<(&WorkloadName, &'static str)> {
+/// Returns the workloads that a specification refers to, each with the effect of its absence.
+fn referenced_workloads(spec: &WorkloadSpec) -> BTreeSet<(&WorkloadName, &'static str)> {
     let policy = spec.policy();
     let links = spec.links.iter().flatten().map(|link| (&link.workload, "calls over the link to it fail"));
-    let apart = policy.apart_from.iter().map(|name| (name, "`apartFrom` keeps nothing away"));
+    let apart = policy.apart_from.iter().map(|name| (name, "`apartFrom` has no effect"));
     let near = policy.near.iter().filter_map(|near| match (&near.to, near.within_ms) {
-        (Target::Workload(name), Some(_)) => Some((name, "`near` refuses every node")),
-        (Target::Workload(name), None) => Some((name, "`near` ranks no node")),
+        (Target::Workload(name), Some(_)) => Some((name, "`near` rejects every node")),
+        (Target::Workload(name), None) => Some((name, "`near` does not affect the ranking of nodes")),
         _ => None,
     });
     links.chain(apart).chain(near).collect()
@@ -39,7 +40,7 @@ mod tests {
     use orbweave_scheduler::policy::{Near, Policy};
 
     #[test]
-    fn every_name_is_told_with_what_comes_of_it() {
+    fn every_reference_is_listed_with_its_effect() {
         let name = |text: &str| text.parse::<WorkloadName>().unwrap();
         let near = |to, within_ms| Near { to: Target::Workload(name(to)), within_ms };
         let policy = Policy {
@@ -49,13 +50,16 @@ mod tests {
         };
         let links = Some(vec![Link { import: "a:b/c".into(), workload: name("greeter") }]);
         let spec = WorkloadSpec { policy: Some(policy), links, ..WorkloadSpec::deletion(1) };
-        let told: Vec<_> = of(&spec).into_iter().map(|(name, then)| format!("{name}: {then}")).collect();
+        let listed: Vec<_> = referenced_workloads(&spec)
+            .into_iter()
+            .map(|(name, effect)| format!("{name}: {effect}"))
+            .collect();
         let expected = [
-            "cache: `near` ranks no node",
-            "db: `apartFrom` keeps nothing away",
-            "feed: `near` refuses every node",
+            "cache: `near` does not affect the ranking of nodes",
+            "db: `apartFrom` has no effect",
+            "feed: `near` rejects every node",
             "greeter: calls over the link to it fail",
         ];
-        assert_eq!(told, expected);
+        assert_eq!(listed, expected);
     }
 }

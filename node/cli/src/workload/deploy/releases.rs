@@ -1,4 +1,4 @@
-//! The release that a deploy uses when it does not sign a new one.
+//! Selects and validates the existing release that a deploy uses instead of signing a new one.
 
 use crate::{output, signing};
 use orbweave_core::workload::WorkloadSpec;
@@ -8,28 +8,28 @@ use orbweave_model::{Hash, PublicKey, Wall, limit};
 use orbweave_trust::{Release, Strict};
 use std::path::Path;
 
-/// The release that is deployed, if it is of this component and version, by this key, and
-/// good for longer than half of what a new one would be: what has not changed stays.
-pub fn still_good(
-    known: &WorkloadSpec,
+/// Returns the deployed release if it has the same component, version and publisher, and remains valid for
+/// more than half of a new release's validity. Reusing it leaves an unchanged workload as it is.
+pub fn reusable_release(
+    current: &WorkloadSpec,
     publisher: &PublicKey,
     file: &ManifestFile,
     bytes: &[u8],
 ) -> Option<Vec<u8>> {
-    let stated = Release::read(&known.release, &Strict).ok()?;
-    let good_until = Wall(output::now_ms()) + signing::DEPLOY_LIFE / 2;
-    let same = stated.publisher == *publisher
-        && stated.name == file.manifest.metadata.name.as_str()
-        && stated.version == file.manifest.spec.version.0
-        && stated.blake3 == Hash::of(bytes)
-        && stated.expires > good_until;
-    same.then(|| known.release.clone())
+    let statement = Release::read(&current.release, &Strict).ok()?;
+    let min_expiry = Wall(output::now_ms()) + signing::DEPLOY_VALIDITY / 2;
+    let same = statement.publisher == *publisher
+        && statement.name == file.manifest.metadata.name.as_str()
+        && statement.version == file.manifest.spec.version.0
+        && statement.blake3 == Hash::of(bytes)
+        && statement.expires > min_expiry;
+    same.then(|| current.release.clone())
 }
 
 pub fn read_release(path: &Path) -> Result<Vec<u8>, Failure> {
     let failed = |e: std::io::Error| {
         Failure::new(format!("cannot read the release {}: {e}", path.display()))
-            .fix("make one with `orbweave sign`, or leave it out and `deploy` signs")
+            .fix("create one with `orbweave sign`, or omit it and `deploy` signs one")
     };
     let size = std::fs::metadata(path).map_err(failed)?.len();
     if size > limit::RELEASE_BYTES_MAX as u64 {
@@ -38,32 +38,36 @@ pub fn read_release(path: &Path) -> Result<Vec<u8>, Failure> {
     std::fs::read(path).map_err(failed)
 }
 
-/// Whether a release is about what the manifest names: otherwise it would be refused by
-/// every node, or run under the name of another.
-pub fn same_component(release: &[u8], path: &Path, file: &ManifestFile, bytes: &[u8]) -> Result<(), Failure> {
+/// Checks that a release matches the manifest's name, version and component. Otherwise, every node would
+/// reject it, or it would run under another workload's name.
+pub fn check_release_matches(
+    release: &[u8],
+    path: &Path,
+    file: &ManifestFile,
+    bytes: &[u8],
+) -> Result<(), Failure> {
     let path = path.display();
-    let stated = Release::read(release, &Strict)
-        .map_err(|e| Failure::new(format!("{path}: {e}")).fix("make one with `orbweave sign`"))?;
+    let statement = Release::read(release, &Strict)
+        .map_err(|e| Failure::new(format!("{path}: {e}")).fix("create one with `orbweave sign`"))?;
     let (name, version) = (&file.manifest.metadata.name, &file.manifest.spec.version.0);
     let hash = Hash::of(bytes);
     let differs = |what: &str, release: &str, manifest: &str| {
-        Err(Failure::new(format!(
-            "{path} is a release of {what} {release}, but the manifest's is {manifest}"
-        ))
-        .fix(if file.manifest.spec.uses.files.is_empty() {
-            "give the release of this component, or leave it out and `deploy` signs one"
-        } else {
-            "sign it with the files that travel with it (`orbweave sign --file PATH=FILE`), or leave it out"
-        }))
+        Err(Failure::new(format!("the release {path} has {what} {release}, but the manifest has {manifest}"))
+            .fix(if file.manifest.spec.uses.files.is_empty() {
+                "pass the release of this component, or omit it and `deploy` signs one"
+            } else {
+                "sign the component together with its files (`orbweave sign --file PATH=FILE`), or omit the \
+             release"
+            }))
     };
-    if stated.name != name.as_str() {
-        return differs("the name", &stated.name, name.as_str());
+    if statement.name != name.as_str() {
+        return differs("the name", &statement.name, name.as_str());
     }
-    if stated.version != *version {
-        return differs("the version", &stated.version, version);
+    if statement.version != *version {
+        return differs("the version", &statement.version, version);
     }
-    if stated.blake3 != hash {
-        return differs("the component (BLAKE3)", &stated.blake3.to_string(), &hash.to_string());
+    if statement.blake3 != hash {
+        return differs("the component hash (BLAKE3)", &statement.blake3.to_string(), &hash.to_string());
     }
     Ok(())
 }

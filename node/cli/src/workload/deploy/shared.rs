@@ -1,7 +1,7 @@
 //! Stores shared by name: `deploy` creates or updates their owner records before the workloads that use them.
 
-use super::Prepared;
-use crate::client::workloads::{options_of, spec_of};
+use super::PreparedWorkload;
+use crate::client::workloads::{fetch_options, fetch_spec};
 use crate::output;
 use crate::store::voters;
 use crate::workload::changes::Change;
@@ -19,30 +19,30 @@ use orbweave_model::uses::{MESH, SHARED_STORE, SharedName};
 use std::collections::BTreeSet;
 
 /// The next record of a shared store.
-pub struct Owner {
-    /// The store.
+pub struct OwnerRecord {
+    /// The store's name.
     pub name: SharedName,
-    /// Its specification.
+    /// The specification in the store's owner record.
     pub spec: WorkloadSpec,
-    /// Its limits and voters.
+    /// The store's limits and voters.
     pub options: WorkloadOptions,
-    /// Whether the mesh has these settings already.
+    /// Whether the mesh already has these settings.
     pub is_unchanged: bool,
     /// The current limits; empty for a new store.
-    known: WorkloadOptions,
+    current_options: WorkloadOptions,
 }
 
-impl Owner {
-    /// The settings that differ, for `plan`.
+impl OwnerRecord {
+    /// Returns the settings that differ, for `plan`.
     pub fn changes(&self) -> Vec<Change> {
-        let pairs = settings(&self.known).into_iter().zip(settings(&self.options));
+        let pairs = settings(&self.current_options).into_iter().zip(settings(&self.options));
         let change = |((field, from), (_, to))| Change { field: format!("{} {field}", self.name), from, to };
-        pairs.filter(|(known, wanted)| known != wanted).map(change).collect()
+        pairs.filter(|(current, desired)| current != desired).map(change).collect()
     }
 
-    /// The line that `deploy` prints, if a setting changed.
+    /// Returns the line that `deploy` prints, or `None` if no setting changed.
     pub fn summary(&self) -> Option<String> {
-        let verb = if self.known.uses.is_none() { "Created" } else { "Updated" };
+        let verb = if self.current_options.uses.is_none() { "Created" } else { "Updated" };
         let settings = settings(&self.options).into_iter();
         let settings: Vec<_> =
             settings.filter_map(|(field, value)| Some(format!("{field} {}", value?))).collect();
@@ -59,7 +59,7 @@ fn settings(options: &WorkloadOptions) -> [(&'static str, Option<String>); 3] {
     ]
 }
 
-/// The deployed workloads that use a shared store, except those in `ignored`.
+/// Returns the deployed workloads that use a shared store, except those in `ignored`.
 pub async fn users(
     client: &Client,
     name: &SharedName,
@@ -69,7 +69,10 @@ pub async fn users(
     let mut users = Vec::new();
     for workload in all.iter().filter(|workload| !workload.deleted && !ignored.contains(&&workload.name)) {
         if workload.namespace == *name.namespace()
-            && options_of(client, &workload.name).await?.uses.is_some_and(|uses| uses.shared().contains(name))
+            && fetch_options(client, &workload.name)
+                .await?
+                .uses
+                .is_some_and(|uses| uses.shared().contains(name))
         {
             users.push(workload.name.to_string());
         }
@@ -78,12 +81,12 @@ pub async fn users(
 }
 
 /// Warns when a private store becomes a shared one, which does not have its data.
-pub fn warn_of_private_data(name: &WorkloadName, known: &WorkloadOptions, wanted: &WorkloadOptions) {
-    let (Some(known), Some(wanted)) = (&known.uses, &wanted.uses) else { return };
-    let stores = known.stores.iter().filter(|(_, store)| store.is_of_mesh());
-    let stores = stores.filter_map(|(key, _)| Some((key, wanted.stores.get(key)?.shared()?)));
-    let containers = known.containers.iter().filter(|(_, container)| container.mesh.is_some());
-    let containers = containers.filter_map(|(key, _)| Some((key, wanted.containers.get(key)?.shared()?)));
+pub fn warn_of_private_data(name: &WorkloadName, current: &WorkloadOptions, desired: &WorkloadOptions) {
+    let (Some(current), Some(desired)) = (&current.uses, &desired.uses) else { return };
+    let stores = current.stores.iter().filter(|(_, store)| store.is_of_mesh());
+    let stores = stores.filter_map(|(key, _)| Some((key, desired.stores.get(key)?.shared()?)));
+    let containers = current.containers.iter().filter(|(_, container)| container.mesh.is_some());
+    let containers = containers.filter_map(|(key, _)| Some((key, desired.containers.get(key)?.shared()?)));
     for (key, shared) in stores.chain(containers) {
         output::warn(&format!(
             "the data in the private store {key} of {name} is not copied to {shared}: move it with \
@@ -92,27 +95,29 @@ pub fn warn_of_private_data(name: &WorkloadName, known: &WorkloadOptions, wanted
     }
 }
 
-/// The records of all shared stores that a manifest uses. Nothing is submitted.
+/// Builds the next records of all shared stores that a manifest uses. Submits nothing.
 pub async fn prepare(
     client: &Client,
-    workloads: &[Prepared],
+    workloads: &[PreparedWorkload],
     dropped: &[WorkloadName],
-) -> Result<Vec<Owner>, Failure> {
+) -> Result<Vec<OwnerRecord>, Failure> {
     let all = || workloads.iter().flat_map(|prepared| prepared.file.shared());
-    let own: Vec<&WorkloadName> = workloads.iter().map(Prepared::name).chain(dropped).collect();
+    let own: Vec<&WorkloadName> = workloads.iter().map(PreparedWorkload::name).chain(dropped).collect();
     let mut owners = Vec::new();
     for name in all().map(|used| &used.name).collect::<BTreeSet<_>>() {
-        let record = spec_of(client, name.owner()).await?;
+        let record = fetch_spec(client, name.owner()).await?;
         if record.as_ref().is_some_and(|record| !record.deleted) {
             let owner = name.owner();
-            return Err(Failure::new(format!("{name} needs the name {owner}, which a workload has"))
-                .fix("choose another name for the store"));
+            return Err(Failure::new(format!(
+                "{name} needs the name {owner}, which a workload already uses"
+            ))
+            .fix("choose another name for the store"));
         }
-        let recorded = options_of(client, name.owner()).await?;
-        let known =
+        let recorded = fetch_options(client, name.owner()).await?;
+        let current =
             if recorded.drops_stores == Some(true) { WorkloadOptions::default() } else { recorded.clone() };
-        let stated: Vec<&SharedUse> = all().filter(|used| used.name == *name).collect();
-        let mut options = resolve(name, &stated, &known, &users(client, name, &own).await?)?;
+        let specified: Vec<&SharedUse> = all().filter(|used| used.name == *name).collect();
+        let mut options = resolve(name, &specified, &current, &users(client, name, &own).await?)?;
 
         // Voters retain a replaced object for the longest call that may be reading it.
         let readers = workloads.iter().filter(|prepared| {
@@ -124,9 +129,16 @@ pub async fn prepare(
             call_time_ms: readers.map(|prepared| prepared.spec.call_time_ms).fold(known_call_ms, u64::max),
             ..WorkloadSpec::deletion(record.map_or(1, |record| record.generation + 1))
         };
-        options.stores = voters::of_stores(client, name.owner(), &spec, (&recorded, &options)).await?;
+        options.stores =
+            voters::choose_store_voters(client, name.owner(), &spec, (&recorded, &options)).await?;
         let is_unchanged = options == recorded && spec.call_time_ms == known_call_ms;
-        owners.push(Owner { name: name.clone(), spec, options, is_unchanged, known });
+        owners.push(OwnerRecord {
+            name: name.clone(),
+            spec,
+            options,
+            is_unchanged,
+            current_options: current,
+        });
     }
     Ok(owners)
 }
@@ -135,57 +147,57 @@ pub async fn prepare(
 /// and has all users defines the store completely. While `others` use it, it only grows and keeps its `ttl`.
 fn resolve(
     name: &SharedName,
-    stated: &[&SharedUse],
-    known: &WorkloadOptions,
+    specified: &[&SharedUse],
+    current: &WorkloadOptions,
     others: &[String],
 ) -> Result<WorkloadOptions, Failure> {
     let (containers, stores): (Vec<&SharedUse>, Vec<&SharedUse>) =
-        stated.iter().partition(|used| used.is_container);
-    let (is_alone, others) = (others.is_empty(), others.join(", "));
-    let size = |stated: Option<u64>, known: Option<u64>| match (stated, known) {
-        (Some(stated), Some(known)) if stated < known && !is_alone => {
-            let size = words::bytes(known);
+        specified.iter().partition(|used| used.is_container);
+    let (is_sole_user, others) = (others.is_empty(), others.join(", "));
+    let size = |specified: Option<u64>, current: Option<u64>| match (specified, current) {
+        (Some(specified), Some(current)) if specified < current && !is_sole_user => {
+            let size = words::bytes(current);
             output::note(&format!(
                 "{name} keeps its larger size of {size}, because it is also used by {others}"
             ));
-            Some(known)
+            Some(current)
         }
-        _ => stated.or(known),
+        _ => specified.or(current),
     };
-    let mut uses = known.uses.clone().unwrap_or_default();
+    let mut uses = current.uses.clone().unwrap_or_default();
     if !stores.is_empty() {
-        let bytes_max = agreed(name, "mesh", stores.iter().map(|used| used.bytes_max))?;
-        let lifetime_ms = agreed(name, "ttl", stores.iter().map(|used| used.lifetime_ms))?;
+        let bytes_max = unique_value(name, "mesh", stores.iter().map(|used| used.bytes_max))?;
+        let lifetime_ms = unique_value(name, "ttl", stores.iter().map(|used| used.lifetime_ms))?;
         let exists = uses.stores.contains_key(SHARED_STORE);
         let store = uses.stores.entry(SHARED_STORE.to_owned()).or_default();
-        if exists && !is_alone && lifetime_ms.is_some() && lifetime_ms != store.lifetime_ms {
+        if exists && !is_sole_user && lifetime_ms.is_some() && lifetime_ms != store.lifetime_ms {
             let ttl =
                 store.lifetime_ms.map_or("no ttl".to_owned(), |ms| format!("a ttl of {}", words::age(ms)));
             return Err(Failure::new(format!("{name} has {ttl}, and is also used by {others}"))
                 .fix("remove `ttl` from this manifest, or choose another name for the store"));
         }
-        if lifetime_ms.is_some() || (is_alone && bytes_max.is_some()) {
+        if lifetime_ms.is_some() || (is_sole_user && bytes_max.is_some()) {
             store.lifetime_ms = lifetime_ms;
         }
         store.url = Some(MESH.to_owned());
         store.bytes_max = size(bytes_max, store.bytes_max).or(Some(STORE_BYTES));
     }
     if !containers.is_empty() {
-        let bytes_max = agreed(name, "mesh", containers.iter().map(|used| used.bytes_max))?;
+        let bytes_max = unique_value(name, "mesh", containers.iter().map(|used| used.bytes_max))?;
         let container = uses.containers.entry(SHARED_STORE.to_owned()).or_default();
         container.mesh = size(bytes_max, container.mesh).or(Some(CONTAINER_BYTES));
     }
-    let across_zones = agreed(name, "acrossZones", stated.iter().map(|used| used.across_zones))?;
+    let across_zones = unique_value(name, "acrossZones", specified.iter().map(|used| used.across_zones))?;
     let may_reset =
-        is_alone && (across_zones.is_some() || stated.iter().any(|used| used.bytes_max.is_some()));
-    let is_across = across_zones == Some(true) || (known.across_zones == Some(true) && !may_reset);
+        is_sole_user && (across_zones.is_some() || specified.iter().any(|used| used.bytes_max.is_some()));
+    let is_across = across_zones == Some(true) || (current.across_zones == Some(true) && !may_reset);
     let mut options = WorkloadOptions::default();
     (options.uses, options.across_zones) = (Some(uses), is_across.then_some(true));
     Ok(options)
 }
 
-/// The one value that a manifest specifies for a setting, if any.
-fn agreed<T: Ord>(
+/// Returns the value that a manifest specifies for a setting, if any. Fails if it specifies different values.
+fn unique_value<T: Ord>(
     name: &SharedName,
     field: &str,
     values: impl Iterator<Item = Option<T>>,

@@ -1,4 +1,5 @@
-//! `keyvalue.sessions=redis://cache.internal`: which store or container is meant, and its new provider.
+//! Parses the argument of `provider set`, such as `keyvalue.sessions=redis://cache.internal`, into a store or
+//! container and its new provider.
 
 use orbweave_failure::Failure;
 use orbweave_input::manifest::{ContainerSource, NO_SECRET_NAME, StoreSource, parse_yaml};
@@ -7,7 +8,7 @@ use serde::de::DeserializeOwned;
 use serde_json::json;
 use std::collections::BTreeMap;
 
-const SHAPE: &str = "write `keyvalue=` and mesh, memory, redis://HOST or nats://HOST/BUCKET; \
+const SYNTAX_HINT: &str = "write `keyvalue=` and mesh, memory, redis://HOST or nats://HOST/BUCKET; \
     or `blobstore=` and mesh or https://HOST/BUCKET";
 
 #[derive(Debug, PartialEq)]
@@ -17,13 +18,14 @@ pub enum Target {
 }
 
 impl Target {
-    /// An error does not repeat the provider, which may hold a password.
+    /// Parses the argument. Errors do not repeat the provider, which may contain a password.
     pub fn read(text: &str, secret: Option<String>, uses: &Uses) -> Result<Self, Failure> {
-        let unknown = || Failure::new("this is no provider of a store or a container").fix(SHAPE);
-        let (what, provider) = text.split_once('=').ok_or_else(unknown)?;
-        let (kind, name) = what.split_once('.').map_or((what, None), |(kind, name)| (kind, Some(name)));
+        let unknown = || Failure::new("invalid provider for a store or container").fix(SYNTAX_HINT);
+        let (selector, provider) = text.split_once('=').ok_or_else(unknown)?;
+        let (kind, name) =
+            selector.split_once('.').map_or((selector, None), |(kind, name)| (kind, Some(name)));
         let (scheme, rest) = provider.split_once(':').unwrap_or((provider, ""));
-        // As a manifest says it, whose rules hold.
+        // Convert the provider to manifest syntax, so that the manifest's rules apply.
         let source = match (kind, scheme.to_ascii_lowercase().trim_end_matches("+sentinel")) {
             _ if provider.starts_with('{') => provider.to_owned(),
             (_, word @ ("mesh" | "memory")) if rest.is_empty() => word.to_owned(),
@@ -37,25 +39,30 @@ impl Target {
         };
         let login = |is_server: bool, named: Option<String>| match secret {
             Some(secret) if !is_plain_name(&secret) => Err(Failure::new(NO_SECRET_NAME).about("--secret")),
-            Some(_) if !is_server => Err(Failure::new("only a server has a login").fix("leave --secret out")),
+            Some(_) if !is_server => {
+                Err(Failure::new("only a server provider has credentials").fix("omit --secret"))
+            }
             secret => Ok(secret.or(named)),
         };
         match kind {
             "keyvalue" => {
                 let mut store = parse::<StoreSource>(&source)?.as_agreed();
                 store.secret = login(store.url.is_some() && !store.is_of_mesh(), store.secret)?;
-                let name = one_of(&uses.stores, kind, name)?;
-                not_shared(kind, &name, uses.stores[&name].shared())?;
+                let name = select_name(&uses.stores, kind, name)?;
+                ensure_not_shared(kind, &name, uses.stores[&name].shared())?;
                 Ok(Self::Store(name, store))
             }
             "blobstore" => {
                 let mut container = parse::<ContainerSource>(&source)?.as_agreed();
                 container.secret = login(container.s3.is_some(), container.secret)?;
-                let name = one_of(&uses.containers, kind, name)?;
-                not_shared(kind, &name, uses.containers[&name].shared())?;
+                let name = select_name(&uses.containers, kind, name)?;
+                ensure_not_shared(kind, &name, uses.containers[&name].shared())?;
                 if container.folder.is_some() && uses.replaced.containers.get(&name) != Some(&container) {
-                    return Err(Failure::new("a folder decides on which nodes a workload runs")
-                        .fix("name it in the manifest, and deploy that"));
+                    return Err(Failure::new(
+                        "cannot switch to a directory provider, because it determines the nodes on which \
+                         the workload runs",
+                    )
+                    .fix("specify it in the manifest, and deploy that"));
                 }
                 Ok(Self::Container(name, container))
             }
@@ -64,8 +71,9 @@ impl Target {
     }
 }
 
-/// A swap coordinates the replicas of one workload, and other users of a shared store would continue to write.
-fn not_shared(kind: &str, name: &str, shared: Option<SharedName>) -> Result<(), Failure> {
+/// Fails for a shared store. A swap coordinates the replicas of one workload, and the store's other users
+/// would continue to write.
+fn ensure_not_shared(kind: &str, name: &str, shared: Option<SharedName>) -> Result<(), Failure> {
     let Some(shared) = shared else { return Ok(()) };
     Err(Failure::new(format!(
         "{kind}.{name} is {shared}, and the provider of a shared store cannot be swapped"
@@ -78,8 +86,9 @@ fn parse<T: DeserializeOwned>(source: &str) -> Result<T, Failure> {
         .map_err(|error| Failure::new(error.message.replace("`secret` names", "--secret names")))
 }
 
-/// The one that is named, or the only one, or the default.
-fn one_of<T>(all: &BTreeMap<String, T>, kind: &str, name: Option<&str>) -> Result<String, Failure> {
+/// Selects the store or container called `name`. Without a name, selects the only one, or the one called
+/// `default`.
+fn select_name<T>(all: &BTreeMap<String, T>, kind: &str, name: Option<&str>) -> Result<String, Failure> {
     let only = all.keys().next().filter(|_| all.len() == 1);
     let name = name.or(only.map(String::as_str)).unwrap_or("default");
     if all.contains_key(name) {
@@ -97,7 +106,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_provider_is_read_by_the_rules_of_manifests() {
+    fn a_provider_is_parsed_with_the_manifest_rules() {
         let mut uses = Uses::default();
         uses.stores.insert("carts".into(), StoreUse::default());
         let read = |text, secret: Option<&str>| Target::read(text, secret.map(str::to_owned), &uses);
@@ -114,7 +123,7 @@ mod tests {
             ("redis://:battery@c", None, "write `keyvalue=`"),
             ("keyvalue=redis://:battery@c", None, "--secret"),
             ("keyvalue=redis://c", Some("battery staple"), "no name"),
-            ("keyvalue=mesh", Some("login"), "leave --secret out"),
+            ("keyvalue=mesh", Some("login"), "omit --secret"),
             ("keyvalue.cart=mesh", None, "write `keyvalue.carts=`"),
             ("blobstore=mesh", None, "`uses.blobstore`"),
         ] {

@@ -1,7 +1,8 @@
-//! An agent without its node: others are as the test says, components are there at once, and so are instances.
+//! Test harness for the agent without its node. The test controls the rest of the node; fetches and instance
+//! starts complete immediately.
 
-use crate::agent::view::{Members, Place, View, Zones};
-use crate::agent::{Agent, Changes, Fate, Response};
+use crate::agent::view::{LocalPlacement, Members, View, Zones};
+use crate::agent::{Agent, Changes, OfferDecision, SlotAction};
 use crate::catalogue::{self, Catalogue};
 use crate::claim::{Claim, ClaimRange};
 use crate::context::{AfterCommit, Context};
@@ -10,7 +11,7 @@ use crate::io::{ExecutorEvent, Output};
 use crate::message::Offer;
 use crate::node_info::NodeInfo;
 use crate::quota::Quota;
-use crate::testing::{BEGIN, Names, Papers, node_info};
+use crate::testing::{START_TIME, ShortIdNames, TestMesh, node_info};
 use crate::workload::WorkloadSpec;
 use crate::zones::Assignment;
 use orbweave_model::{InstanceId, Label, NodeId, Resources, WorkloadName};
@@ -24,29 +25,29 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The other node of the zone.
+/// The only other node in the zone.
 pub const OTHER: NodeId = NodeId([99; 32]);
-/// What exclusive work waits for.
+/// The reason reported while exclusive work waits for its lease.
 pub const NO_LEASE: &str = "no lease";
 
-/// The rest of the node, as a test wants it.
-pub struct Rest {
+/// A configurable mock of the rest of the node.
+pub struct MockNode {
     pub me: NodeId,
-    /// The other node does not answer, and is not held for dead yet.
+    /// Whether the other node is unresponsive but not yet declared dead.
     pub is_suspected: bool,
-    /// It came a moment ago.
+    /// Whether the other node joined only recently.
     pub is_new: bool,
     pub is_cut_off: bool,
     pub assignment: Assignment,
-    /// How this node fits as a place.
+    /// The placement verdict for this node.
     pub verdict: Verdict,
-    /// Whether the other node holds so much that this one may take some of it.
-    pub relieves: bool,
-    pub all_run: bool,
-    pub room_elsewhere: bool,
+    /// Whether the other node is loaded enough that this node may take over its slots.
+    pub may_relieve: bool,
+    pub all_running: bool,
+    pub has_remote_capacity: bool,
 }
 
-impl Members for Rest {
+impl Members for MockNode {
     fn alive(&self) -> Box<dyn Iterator<Item = NodeId> + '_> {
         Box::new([self.me, OTHER].into_iter())
     }
@@ -59,7 +60,7 @@ impl Members for Rest {
         self.is_new
     }
 
-    fn counts(&self, _: NodeId) -> bool {
+    fn claims_count(&self, _: NodeId) -> bool {
         true
     }
 
@@ -76,66 +77,66 @@ impl Members for Rest {
     }
 }
 
-impl Zones for Rest {
+impl Zones for MockNode {
     fn assignment(&self, _: &WorkloadName, _: u32) -> Assignment {
         self.assignment
     }
 
-    fn who_runs_elsewhere(&self, _: &WorkloadName, _: u32) -> Option<String> {
+    fn describe_remote_holder(&self, _: &WorkloadName, _: u32) -> Option<String> {
         (self.assignment == Assignment::RunsElsewhere).then(|| "another zone keeps the slot".to_owned())
     }
 
-    fn held_elsewhere(&self, _: &WorkloadName) -> Vec<(NodeId, &Claim)> {
+    fn remote_claims(&self, _: &WorkloadName) -> Vec<(NodeId, &Claim)> {
         Vec::new()
     }
 
-    fn all_run_here(&self, _: &WorkloadName) -> bool {
-        self.all_run
+    fn all_local_slots_running(&self, _: &WorkloadName) -> bool {
+        self.all_running
     }
 
-    fn have_room_elsewhere(&self, _: &WorkloadSpec) -> bool {
-        self.room_elsewhere
+    fn has_remote_capacity(&self, _: &WorkloadSpec) -> bool {
+        self.has_remote_capacity
     }
 }
 
-impl Place for Rest {
-    fn judge(&self, _: &WorkloadName, _: u32) -> Verdict {
+impl LocalPlacement for MockNode {
+    fn evaluate(&self, _: &WorkloadName, _: u32) -> Verdict {
         self.verdict.clone()
     }
 
-    fn taken_by_jobs(&self) -> Resources {
+    fn used_by_jobs(&self) -> Resources {
         Resources::default()
     }
 
-    fn relieves(&self, _: NodeId) -> bool {
-        self.relieves
+    fn may_relieve(&self, _: NodeId) -> bool {
+        self.may_relieve
     }
 }
 
 pub struct Bench {
-    pub papers: Papers,
+    pub papers: TestMesh,
     pub ctx: Context,
     pub agent: Agent,
     pub info: NodeInfo,
     pub is_leaving: bool,
     nodes: BTreeMap<NodeId, Arc<NodeInfo>>,
     pub catalogue: Catalogue,
-    pub rest: Rest,
+    pub mock: MockNode,
     pub has_lease: bool,
-    /// Whether components can be fetched, and instances start.
+    /// Whether component fetches fail. `starts_fail` does the same for instance starts.
     pub fetches_fail: bool,
     pub starts_fail: bool,
-    /// Whether this node can ask others.
+    /// Whether this node can reach other nodes.
     pub has_contact: bool,
-    /// The instances that run.
+    /// The running instances.
     pub running: BTreeSet<InstanceId>,
-    /// How many were started.
+    /// Number of instances started.
     pub started: u32,
-    /// How many components were fetched.
+    /// Number of component fetches.
     pub fetched: u32,
-    /// The slots that placers were told to be accepted.
+    /// The slots whose acceptance was reported to placers.
     pub accepted: Vec<u32>,
-    /// What people were told, and why.
+    /// The text and cause of each emitted event.
     pub events: Vec<(String, Option<String>)>,
 }
 
@@ -144,22 +145,23 @@ pub fn shop() -> WorkloadName {
 }
 
 impl Bench {
-    /// A node that knows a workload of four replicas, and holds none of it.
+    /// Creates a node that has the specification of a workload with four replicas, and holds none of its
+    /// slots.
     pub fn new() -> Self {
-        let papers = Papers::new();
+        let papers = TestMesh::new();
         let ctx = papers.context(1);
         let info = node_info("here");
         let nodes = [ctx.me, OTHER].map(|node| (node, Arc::new(info.clone())));
-        let rest = Rest {
+        let mock = MockNode {
             me: ctx.me,
             is_suspected: false,
             is_new: false,
             is_cut_off: false,
             assignment: Assignment::Here,
             verdict: Verdict::Fits,
-            relieves: false,
-            all_run: false,
-            room_elsewhere: false,
+            may_relieve: false,
+            all_running: false,
+            has_remote_capacity: false,
         };
         let mut bench = Self {
             agent: Agent::new(ctx.now.mono, 0),
@@ -169,7 +171,7 @@ impl Bench {
             is_leaving: false,
             nodes: nodes.into(),
             catalogue: Catalogue::new(RollbackGuard::new()),
-            rest,
+            mock,
             has_lease: true,
             fetches_fail: false,
             starts_fail: false,
@@ -180,65 +182,65 @@ impl Bench {
             accepted: Vec::new(),
             events: Vec::new(),
         };
-        bench.specify(|_| {});
+        bench.deploy(|_| {});
         bench
     }
 
-    /// The first generation of the workload, with some changes.
+    /// Returns the first generation of the workload, modified by `change`.
     pub fn spec(&self, change: impl FnOnce(&mut WorkloadSpec)) -> WorkloadSpec {
         let mut spec = self.papers.spec(4);
         change(&mut spec);
         spec
     }
 
-    /// An operator hands in the next generation of the workload: the first one with some changes.
-    pub fn specify(&mut self, change: impl FnOnce(&mut WorkloadSpec)) {
+    /// Submits the next generation of the workload: the first generation, modified by `change`.
+    pub fn deploy(&mut self, change: impl FnOnce(&mut WorkloadSpec)) {
         let known = self.catalogue.workloads().get(&shop()).map_or(0, |desired| desired.spec.generation);
         let mut spec = self.spec(change);
         spec.generation = known + 1;
-        self.papers.specify((&mut self.ctx, &mut self.catalogue), &shop(), &spec, false);
-        self.turn();
+        self.papers.submit_spec((&mut self.ctx, &mut self.catalogue), &shop(), &spec, false);
+        self.run_until_idle();
     }
 
-    /// Records say something of this node or of the workload's namespace.
-    fn say(&mut self, kind: RecordKind, key: &str, body: Vec<u8>) {
-        let bytes = self.papers.record(&self.papers.operator, kind, key, body.clone());
-        let by_admission = self.papers.record(&self.papers.admission, kind, key, body);
+    /// Applies a cordon record for this node, or a quota record for the workload's namespace.
+    fn apply_record(&mut self, kind: RecordKind, key: &str, body: Vec<u8>) {
+        let bytes = self.papers.sign_record(&self.papers.operator, kind, key, body.clone());
+        let by_admission = self.papers.sign_record(&self.papers.admission, kind, key, body);
         let mut store = Store::new(1);
         for bytes in [bytes, by_admission] {
             store.merge(Record::open(&bytes, self.papers.mesh, &*self.ctx.check).unwrap());
         }
         let (store, authority) = (&store, &self.papers.authority);
-        let view = catalogue::view::View { store, authority, is_many_zones: false, others: &Names };
-        self.catalogue.review_cordon(&mut self.ctx, &view, self.rest.me);
+        let view = catalogue::view::View { store, authority, is_multi_zone: false, names: &ShortIdNames };
+        self.catalogue.review_cordon(&mut self.ctx, &view, self.mock.me);
         self.catalogue.review_quota(&mut self.ctx, &view, &self.papers.spec(1).namespace());
-        self.turn();
+        self.run_until_idle();
     }
 
     pub fn drain_this_node(&mut self) {
         let body = Cordon { generation: 1, service: Service::Drained }.encode();
-        self.say(RecordKind::CORDON, &self.rest.me.to_string(), body);
+        self.apply_record(RecordKind::CORDON, &self.mock.me.to_string(), body);
     }
 
-    /// The workload's namespace may have so many instances.
-    pub fn bound(&mut self, instances: u32) {
+    /// Limits the workload's namespace to this many instances.
+    pub fn set_quota(&mut self, instances: u32) {
         let bounds = Bounds { instances: Some(instances.into()), ..Bounds::default() };
         let body = Quota { generation: 1, bounds }.encode();
-        self.say(RecordKind::QUOTA, self.papers.spec(1).namespace().as_str(), body);
+        self.apply_record(RecordKind::QUOTA, self.papers.spec(1).namespace().as_str(), body);
     }
 
-    /// The other node gets a label.
-    pub fn label_elsewhere(&mut self, label: &str) {
+    /// Sets a label on the other node.
+    pub fn label_other_node(&mut self, label: &str) {
         let mut info = self.info.clone();
         info.labels = [label.parse::<Label>().unwrap()].into_iter().collect();
         self.nodes.insert(OTHER, Arc::new(info));
     }
 
-    /// The other node claims a slot.
+    /// Applies a claim of the other node on a slot.
     pub fn claim_elsewhere(&mut self, slot: u32, epoch: u64, phase: Phase) {
         let claim = Claim::of([ClaimRange::one(slot, epoch, phase, 0, Some(1))].into_iter());
         self.catalogue.on_claim(&mut self.ctx, shop(), OTHER, Arc::new(claim));
-        self.turn();
+        self.run_until_idle();
     }
 
     pub fn view(&self) -> View<'_> {
@@ -249,37 +251,37 @@ impl Bench {
             nodes: &self.nodes,
             catalogue: &self.catalogue,
             authority: &self.papers.authority,
-            members: &self.rest,
-            zones: &self.rest,
-            place: &self.rest,
+            members: &self.mock,
+            zones: &self.mock,
+            placement: &self.mock,
         }
     }
 
-    /// The other node offers a slot, and knows how many this one holds.
+    /// Builds an offer from the other node, with the correct count of slots that this node holds.
     pub fn offer(&self, slot: u32) -> Offer {
-        let held = self.agent.held(&shop());
+        let held = self.agent.held_count(&shop());
         Offer { id: 1, workload: shop(), generation: 1, slot, epoch_seen: 0, held, score: 0, count: None }
     }
 
-    pub fn consider(&self, offer: &Offer) -> Response {
-        self.agent.consider(&self.ctx, &self.view(), OTHER, offer)
+    pub fn evaluate_offer(&self, offer: &Offer) -> OfferDecision {
+        self.agent.evaluate_offer(&self.ctx, &self.view(), OTHER, offer)
     }
 
-    /// This node claims slots that it is offered, and their claim is not durable yet.
+    /// Claims the offered slots, without making the claim durable.
     pub fn claim(&mut self, offer: &Offer) {
-        let Response::Claim(slots) = self.consider(offer) else { panic!("{offer:?} is refused") };
+        let OfferDecision::Claim(slots) = self.evaluate_offer(offer) else { panic!("{offer:?} is refused") };
         self.agent.claim(&self.ctx, &self.catalogue, OTHER, offer, slots);
     }
 
-    /// This node takes a slot, and runs it if it can.
+    /// Claims a slot, and runs it if possible.
     pub fn hold(&mut self, slot: u32) {
         self.claim(&self.offer(slot));
-        self.turn();
+        self.run_until_idle();
     }
 
-    /// As the node does it, until nothing is left to do: reviews workloads, publishes claims, and has the
-    /// executor do what is asked of it.
-    pub fn turn(&mut self) {
+    /// Does the node's work until none is left: reviews workloads, publishes claims and simulates the
+    /// executor.
+    pub fn run_until_idle(&mut self) {
         loop {
             let Changes { mut touched, fetches } = self.agent.take_changes();
             touched.extend(self.catalogue.take_changes().touched);
@@ -293,29 +295,29 @@ impl Bench {
                 let outcome = if self.fetches_fail { Err("no provider".to_owned()) } else { Ok(()) };
                 let Self { agent, ctx, catalogue, .. } = self;
                 agent.on_prefetched(ctx, catalogue, fetch.hash, outcome.is_ok());
-                agent.on_component(ctx, catalogue, fetch.hash, &outcome, self.has_contact);
+                agent.on_component_fetched(ctx, catalogue, fetch.hash, &outcome, self.has_contact);
             }
             touched.iter().for_each(|name| self.review(name));
             for (name, pending) in claims {
                 let claim = Arc::new(self.agent.claim_of(&name));
-                self.catalogue.on_claim(&mut self.ctx, name, self.rest.me, claim);
-                pending.after.into_iter().for_each(|after| self.on_durable(after));
+                self.catalogue.on_claim(&mut self.ctx, name, self.mock.me, claim);
+                pending.after_commit.into_iter().for_each(|after| self.on_durable(after));
             }
-            output.into_iter().for_each(|output| self.carry_out(output));
+            output.into_iter().for_each(|output| self.handle_output(output));
         }
     }
 
     fn review(&mut self, name: &WorkloadName) {
         let rollout = self.agent.read_rollout(&self.view(), name);
-        self.agent.follow_rollout(&mut self.ctx, &self.catalogue, name, rollout);
+        self.agent.update_rollout(&mut self.ctx, &self.catalogue, name, rollout);
         let review = self.agent.review(&self.view(), name);
         for slot in &review.slots {
             let key = (name.clone(), *slot);
-            let fate = match self.agent.fate(&self.view(), &key, &review) {
-                Fate::Runs if !self.has_lease => Fate::Waits(NO_LEASE),
-                fate => fate,
+            let action = match self.agent.decide_action(&self.view(), &key, &review) {
+                SlotAction::Run if !self.has_lease => SlotAction::Suspend(NO_LEASE),
+                action => action,
             };
-            self.agent.apply(&mut self.ctx, &self.catalogue, &key, fate);
+            self.agent.apply(&mut self.ctx, &self.catalogue, &key, action);
         }
         if let Some(release) = self.agent.release_to_prepare(&self.view(), name) {
             self.agent.prepare(&mut self.ctx, name, release);
@@ -327,14 +329,16 @@ impl Bench {
             AfterCommit::Claimed { workload, slots } => {
                 self.agent.on_claimed(&mut self.ctx, &workload, slots);
             }
-            AfterCommit::Answer { workload, slot, .. } if self.agent.holds(&(workload.clone(), slot)) => {
+            AfterCommit::AcceptOffer { workload, slot, .. }
+                if self.agent.holds(&(workload.clone(), slot)) =>
+            {
                 self.accepted.push(slot);
             }
             _ => {}
         }
     }
 
-    fn carry_out(&mut self, output: Output) {
+    fn handle_output(&mut self, output: Output) {
         match output {
             Output::Start(start) => {
                 self.started += 1;
@@ -350,7 +354,7 @@ impl Bench {
         }
     }
 
-    /// An instance fails.
+    /// Reports a failure of an instance to the agent.
     pub fn fail(&mut self, instance: InstanceId) {
         self.running.remove(&instance);
         self.report(instance, ExecutorEvent::Failed { reason: "it trapped".to_owned() });
@@ -361,8 +365,8 @@ impl Bench {
         agent.on_executor(ctx, catalogue, instance, event, self.has_contact);
     }
 
-    /// Time passes, in steps of a quarter of a second.
-    pub fn pass(&mut self, seconds: u64) {
+    /// Advances time in steps of 250 ms.
+    pub fn advance_secs(&mut self, seconds: u64) {
         for _ in 0..seconds * 4 {
             let now = &mut self.ctx.now;
             let step = Duration::from_millis(250);
@@ -371,27 +375,27 @@ impl Bench {
             self.agent.advance_prefetches(now, &self.catalogue);
             for key in self.agent.due_slots(now).into_iter().flatten() {
                 self.agent.advance(&mut self.ctx, &self.catalogue, &key);
-                self.turn();
+                self.run_until_idle();
             }
             self.agent.schedule(now);
-            self.turn();
+            self.run_until_idle();
         }
     }
 
-    /// The slots that this node holds, and whether each of them runs.
+    /// Returns the slots that this node holds, and whether each is running.
     pub fn slots(&self) -> Vec<(u32, bool)> {
         let runs = |slot: &crate::agent::AssignedSlot| slot.phase == Phase::Running;
         self.agent.slots_of(&shop()).map(|(number, slot)| (number, runs(slot))).collect()
     }
 
-    /// Why people were told that something happened, the last time.
-    pub fn why(&self, what: &str) -> Option<&str> {
-        let told = self.events.iter().rev().find(|(text, _)| text.contains(what));
-        told.and_then(|(_, why)| why.as_deref())
+    /// Returns the cause of the latest event whose text contains `pattern`.
+    pub fn last_cause(&self, pattern: &str) -> Option<&str> {
+        let event = self.events.iter().rev().find(|(text, _)| text.contains(pattern));
+        event.and_then(|(_, why)| why.as_deref())
     }
 
-    /// How long ago the test began.
+    /// Returns the simulated time since the start of the test.
     pub fn elapsed(&self) -> Duration {
-        self.ctx.now.mono.since(BEGIN.mono)
+        self.ctx.now.mono.since(START_TIME.mono)
     }
 }

@@ -1,4 +1,4 @@
-//! What this node publishes of its slots, and when.
+//! Tests the content and timing of the claims that this node publishes.
 
 use super::bench::{Bench, shop};
 use crate::claim::EPOCH_MAX;
@@ -7,7 +7,7 @@ use orbweave_scheduler::rivals::Phase;
 use std::time::Duration;
 
 #[test]
-fn a_claim_has_a_higher_epoch_than_any_before_and_no_offer_puts_it_out_of_reach() {
+fn claim_epoch_exceeds_earlier_epochs_and_an_offer_cannot_exhaust_it() {
     for (offered, claimed) in [(0, 6), (5, 6), (8, 9), (u64::MAX, 5 + 1_024 + 1)] {
         let mut bench = Bench::new();
         bench.claim_elsewhere(0, 5, Phase::Draining);
@@ -21,32 +21,32 @@ fn a_claim_has_a_higher_epoch_than_any_before_and_no_offer_puts_it_out_of_reach(
 }
 
 #[test]
-fn a_node_with_many_slots_publishes_progress_for_several_together() {
+fn node_with_many_slots_batches_progress_updates() {
     let mut bench = Bench::new();
-    bench.specify(|spec| spec.replicas = 8);
+    bench.deploy(|spec| spec.replicas = 8);
     (0..8).for_each(|slot| bench.hold(slot));
     let is_running = |bench: &Bench| {
-        let claim = &bench.catalogue.claims()[&shop()][&bench.rest.me];
+        let claim = &bench.catalogue.claims()[&shop()][&bench.mock.me];
         claim.at(7).is_some_and(|range| range.phase == Phase::Running)
     };
     assert!(!is_running(&bench));
     bench.agent.schedule(bench.ctx.now.mono);
-    assert_eq!(bench.agent.due(), bench.ctx.now.mono + Duration::from_millis(100));
-    bench.pass(1);
+    assert_eq!(bench.agent.next_deadline(), bench.ctx.now.mono + Duration::from_millis(100));
+    bench.advance_secs(1);
     assert!(is_running(&bench));
 }
 
 #[test]
-fn what_others_believe_is_contradicted_at_a_bounded_rate() {
+fn claim_corrections_are_rate_limited() {
     let mut bench = Bench::new();
     let contradicts = |bench: &mut Bench| {
-        bench.agent.contradict(&bench.ctx, &shop());
+        bench.agent.correct_claim(&bench.ctx, &shop());
         let claims = bench.agent.take_due_claims(bench.ctx.now.mono);
-        claims.iter().filter(|(_, claim)| claim.contradicts).count()
+        claims.iter().filter(|(_, claim)| claim.is_correction).count()
     };
     assert_eq!([contradicts(&mut bench), contradicts(&mut bench)], [1, 0]);
-    bench.pass(4);
+    bench.advance_secs(4);
     assert_eq!(contradicts(&mut bench), 0);
-    bench.pass(1);
+    bench.advance_secs(1);
     assert_eq!(contradicts(&mut bench), 1);
 }

@@ -1,9 +1,9 @@
-//! The agent alone, rule by rule.
+//! Unit tests of the agent in isolation.
 
 mod admission;
 mod bench;
 mod claims;
+mod conflicts;
 mod instances;
 mod prefetch;
-mod rivals;
 mod rollouts;

@@ -1,32 +1,33 @@
-//! Packs of outputs that need not fit into memory: the same bytes as [`Outputs`](super::Outputs) has,
-//! written and read a piece at a time.
+//! Streaming encoder and decoder for output packs that may not fit into memory. The format is the same as
+//! that of [`Outputs`](super::Outputs).
 
 use super::TaskOutput;
 use minicbor::Encoder;
 use orbweave_model::wire::WireError;
 use std::convert::Infallible;
 
-/// Why a task failed is no longer than this.
+/// Maximum length, in bytes, of a task's failure reason.
 const FAILURE_BYTES_MAX: u64 = 1 << 20;
 
-/// What stands before the first task of a pack.
+/// Returns the header that precedes the first task in a pack of `tasks` tasks.
 pub fn head(tasks: u64) -> Vec<u8> {
     encoded(|e| e.map(1)?.u8(0)?.array(tasks).map(drop))
 }
 
-/// The bytes of one task's part of a pack around what it wrote.
+/// The encoded bytes that surround one task's standard output and standard error in a pack.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Frame {
-    /// Before its standard output.
+    /// The bytes before the standard output.
     pub before: Vec<u8>,
-    /// Between that and its standard error.
+    /// The bytes between the standard output and the standard error.
     pub between: Vec<u8>,
-    /// After both.
+    /// The bytes after the standard error.
     pub after: Vec<u8>,
 }
 
 impl Frame {
-    /// Of a task that ended as `end` says, whose own outputs do not count, and wrote so many bytes.
+    /// Creates the frame for a task with the result `end` and outputs of the given sizes. The `stdout` and
+    /// `stderr` fields of `end` are ignored.
     pub fn new(end: &TaskOutput, stdout_bytes: u64, stderr_bytes: u64) -> Self {
         let fields = 3 + u64::from(end.status.is_some()) + u64::from(end.failure.is_some());
         let before = encoded(|e| {
@@ -43,7 +44,7 @@ impl Frame {
         Self { before, between, after: encoded(|e| e.u8(4)?.u32(end.runs).map(drop)) }
     }
 
-    /// How long the task's part is, with what it wrote.
+    /// Returns the encoded size of the task, including its outputs.
     pub fn bytes(&self, stdout_bytes: u64, stderr_bytes: u64) -> u64 {
         let frame = self.before.len() + self.between.len() + self.after.len();
         stdout_bytes.saturating_add(stderr_bytes).saturating_add(frame as u64)
@@ -62,42 +63,42 @@ fn encoded(
 /// One of the two outputs of a task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Stream {
-    /// Its standard output.
+    /// Standard output.
     Stdout,
-    /// Its standard error.
+    /// Standard error.
     Stderr,
 }
 
-/// What a pack holds next.
+/// An item decoded from an output pack.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Part<'a> {
-    /// More of what a task wrote.
+    /// The next chunk of the current task's output.
     Output(Stream, &'a [u8]),
-    /// That was all of the task: how it ended, without what it wrote.
+    /// The end of the current task: its result, with empty `stdout` and `stderr`.
     End(TaskOutput),
 }
 
-/// Reads a pack of outputs. What it is fed may be cut anywhere.
+/// A streaming decoder for an output pack. The input may be split at any byte.
 #[derive(Debug, Default)]
 pub struct Reader {
-    next: Next,
-    /// The head of an item, as far as it was fed.
+    expected: Expected,
+    /// The bytes received so far of the current CBOR item's header.
     head: Vec<u8>,
-    /// What is left of a string, and whose it is.
+    /// The field of the string being read, and its remaining length.
     string: Option<(Field, u64)>,
     keys_left: u64,
     tasks_left: u64,
     fields_left: u64,
-    /// Keys of the task that were read, a bit each.
-    seen: u8,
+    /// Bit set of the keys read so far for the current task.
+    seen_fields: u8,
     has_tasks: bool,
     task: TaskOutput,
     failure: Option<Vec<u8>>,
 }
 
-/// What the next item is.
+/// The kind of CBOR item that the reader expects next.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-enum Next {
+enum Expected {
     #[default]
     Pack,
     Key,
@@ -105,12 +106,12 @@ enum Next {
     Task,
     Field,
     Value(Field),
-    /// So many more, which only a newer version knows, and where that was.
+    /// This many items of an unknown key from a newer version, located in a task or at the top level.
     Unknown {
         items: u64,
         in_task: bool,
     },
-    Nothing,
+    End,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -123,7 +124,7 @@ enum Field {
 }
 
 impl Field {
-    /// The bit of its key.
+    /// Returns the field's bit in the set of keys that were read.
     fn bit(self) -> u8 {
         match self {
             Self::Status => 1,
@@ -145,40 +146,41 @@ const ARRAY: u8 = 4;
 const MAP: u8 = 5;
 const TAG: u8 = 6;
 const SIMPLE: u8 = 7;
-/// The simple value that stands for nothing.
+/// The CBOR simple value for null.
 const NULL: u64 = 22;
-/// What each task has: a pack without one of these would pass for one of shorter outputs.
-const NEEDED: u8 = 1 << 2 | 1 << 3 | 1 << 4;
+/// The fields that every task must have. Without this check, a pack that lacks one would appear to have
+/// shorter outputs.
+const REQUIRED_FIELDS: u8 = 1 << 2 | 1 << 3 | 1 << 4;
 
 fn malformed(why: &str) -> WireError {
-    WireError::Malformed { what: "the output of a lot", why: why.to_owned() }
+    WireError::Malformed { what: "the output of a batch", why: why.to_owned() }
 }
 
 impl Reader {
-    /// The output that comes next and how long it is, where one does. It is taken for read: whoever
-    /// knows where it lies goes on behind it.
+    /// If an output comes next, marks it as read and returns its stream and length. The caller must then
+    /// continue feeding from the end of that output.
     pub fn skip_output(&mut self) -> Option<(Stream, u64)> {
         let (Field::Output(stream), left) = self.string? else { return None };
         self.string = None;
         Some((stream, left))
     }
 
-    /// Reads what came up to the next part, or to where an output begins; how much of it that was.
-    /// To be called until it has read all and finds no part.
+    /// Consumes bytes up to the next part or the start of an output, and returns the number of bytes
+    /// consumed. Call it repeatedly until it has consumed all bytes and returns no part.
     pub fn feed<'a>(&mut self, bytes: &'a [u8]) -> Result<(usize, Option<Part<'a>>), WireError> {
         let mut read = 0;
         loop {
             if let Some((field, left)) = self.string {
                 let length = usize::try_from(left).unwrap_or(usize::MAX).min(bytes.len() - read);
-                let piece = &bytes[read..read + length];
+                let chunk = &bytes[read..read + length];
                 read += length;
                 let left = left - length as u64;
                 self.string = (left > 0).then_some((field, left));
                 match field {
                     Field::Output(stream) if length > 0 => {
-                        return Ok((read, Some(Part::Output(stream, piece))));
+                        return Ok((read, Some(Part::Output(stream, chunk))));
                     }
-                    Field::Failure => self.failure.get_or_insert_default().extend_from_slice(piece),
+                    Field::Failure => self.failure.get_or_insert_default().extend_from_slice(chunk),
                     _ => {}
                 }
                 if left > 0 {
@@ -186,21 +188,21 @@ impl Reader {
                 }
                 continue;
             }
-            // Said once all that belongs to it was read.
-            if self.next == Next::Field && self.fields_left == 0 {
+            // Report the end of a task only after all its fields were read.
+            if self.expected == Expected::Field && self.fields_left == 0 {
                 return Ok((read, Some(Part::End(self.end_task()?))));
             }
             if read == bytes.len() {
                 return Ok((read, None));
             }
-            if self.next == Next::Nothing {
-                return Err(malformed("something follows on its end"));
+            if self.expected == Expected::End {
+                return Err(malformed("it has trailing bytes"));
             }
             self.head.push(bytes[read]);
             read += 1;
-            if let Some((major, value)) = item(&self.head)? {
+            if let Some((major, value)) = parse_header(&self.head)? {
                 self.head.clear();
-                self.take(major, value)?;
+                self.handle_item(major, value)?;
                 if matches!(self.string, Some((Field::Output(_), _))) {
                     return Ok((read, None));
                 }
@@ -208,106 +210,116 @@ impl Reader {
         }
     }
 
-    /// Must be asked once all was fed: a pack that was cut off is none.
+    /// Checks that the pack is complete. Must be called after all bytes were fed, to detect truncation.
     pub fn finish(&self) -> Result<(), WireError> {
-        let is_over = self.next == Next::Nothing && self.string.is_none() && self.has_tasks;
-        if is_over { Ok(()) } else { Err(malformed("it ends early")) }
+        let is_complete = self.expected == Expected::End && self.string.is_none() && self.has_tasks;
+        if is_complete { Ok(()) } else { Err(malformed("it is truncated")) }
     }
 
     fn end_task(&mut self) -> Result<TaskOutput, WireError> {
-        if std::mem::take(&mut self.seen) & NEEDED != NEEDED {
-            return Err(malformed("a task lacks something"));
+        if std::mem::take(&mut self.seen_fields) & REQUIRED_FIELDS != REQUIRED_FIELDS {
+            return Err(malformed("a task lacks a required field"));
         }
         let mut task = std::mem::take(&mut self.task);
         if let Some(failure) = self.failure.take() {
-            let failure = String::from_utf8(failure).map_err(|_| malformed("a failure that is no text"))?;
+            let failure =
+                String::from_utf8(failure).map_err(|_| malformed("a failure reason is not valid UTF-8"))?;
             task.failure = Some(failure);
         }
         self.tasks_left -= 1;
-        self.next = if self.tasks_left > 0 { Next::Task } else { self.after_key() };
+        self.expected = if self.tasks_left > 0 { Expected::Task } else { self.after_key() };
         Ok(task)
     }
 
-    fn after_key(&mut self) -> Next {
+    fn after_key(&mut self) -> Expected {
         self.keys_left = self.keys_left.saturating_sub(1);
-        if self.keys_left == 0 { Next::Nothing } else { Next::Key }
+        if self.keys_left == 0 { Expected::End } else { Expected::Key }
     }
 
-    fn after_field(&mut self) -> Next {
+    fn after_field(&mut self) -> Expected {
         self.fields_left = self.fields_left.saturating_sub(1);
-        Next::Field
+        Expected::Field
     }
 
-    fn take(&mut self, major: u8, value: u64) -> Result<(), WireError> {
-        self.next = match (self.next, major) {
-            (Next::Pack, MAP) => {
+    fn handle_item(&mut self, major: u8, value: u64) -> Result<(), WireError> {
+        self.expected = match (self.expected, major) {
+            (Expected::Pack, MAP) => {
                 self.keys_left = value;
-                if value == 0 { Next::Nothing } else { Next::Key }
+                if value == 0 { Expected::End } else { Expected::Key }
             }
-            (Next::Key, UNSIGNED) if value == 0 && !self.has_tasks => {
+            (Expected::Key, UNSIGNED) if value == 0 && !self.has_tasks => {
                 self.has_tasks = true;
-                Next::Tasks
+                Expected::Tasks
             }
-            (Next::Key, UNSIGNED) if value == 0 => return Err(malformed("it has its tasks twice")),
-            (Next::Key, UNSIGNED) => Next::Unknown { items: 1, in_task: false },
-            (Next::Tasks, ARRAY) => {
+            (Expected::Key, UNSIGNED) if value == 0 => return Err(malformed("it has two task lists")),
+            (Expected::Key, UNSIGNED) => Expected::Unknown { items: 1, in_task: false },
+            (Expected::Tasks, ARRAY) => {
                 self.tasks_left = value;
-                if value == 0 { self.after_key() } else { Next::Task }
+                if value == 0 { self.after_key() } else { Expected::Task }
             }
-            (Next::Task, MAP) => {
+            (Expected::Task, MAP) => {
                 self.fields_left = value;
-                Next::Field
+                Expected::Field
             }
-            (Next::Field, UNSIGNED) if value < 5 && self.seen >> value & 1 == 1 => {
-                return Err(malformed("a task has something twice"));
+            (Expected::Field, UNSIGNED) if value < 5 && self.seen_fields >> value & 1 == 1 => {
+                return Err(malformed("a task has a duplicate field"));
             }
-            (Next::Field, UNSIGNED) => match value {
-                0 => Next::Value(Field::Status),
-                1 => Next::Value(Field::Failure),
-                2 => Next::Value(Field::Output(Stream::Stdout)),
-                3 => Next::Value(Field::Output(Stream::Stderr)),
-                4 => Next::Value(Field::Runs),
-                _ => Next::Unknown { items: 1, in_task: true },
+            (Expected::Field, UNSIGNED) => match value {
+                0 => Expected::Value(Field::Status),
+                1 => Expected::Value(Field::Failure),
+                2 => Expected::Value(Field::Output(Stream::Stdout)),
+                3 => Expected::Value(Field::Output(Stream::Stderr)),
+                4 => Expected::Value(Field::Runs),
+                _ => Expected::Unknown { items: 1, in_task: true },
             },
-            (Next::Value(field), _) => {
-                self.seen |= field.bit();
-                self.take_value(field, major, value)?;
+            (Expected::Value(field), _) => {
+                self.seen_fields |= field.bit();
+                self.handle_field_value(field, major, value)?;
                 self.after_field()
             }
-            (Next::Unknown { items, in_task }, _) => self.pass_over(items, in_task, major, value)?,
-            _ => return Err(malformed("it is not made as a pack is")),
+            (Expected::Unknown { items, in_task }, _) => self.skip_unknown(items, in_task, major, value)?,
+            _ => return Err(malformed("it does not have the structure of a pack")),
         };
         Ok(())
     }
 
-    fn take_value(&mut self, field: Field, major: u8, value: u64) -> Result<(), WireError> {
-        let status = |value: u64| i32::try_from(value).map_err(|_| malformed("a status out of range"));
+    fn handle_field_value(&mut self, field: Field, major: u8, value: u64) -> Result<(), WireError> {
+        let status =
+            |value: u64| i32::try_from(value).map_err(|_| malformed("an exit status is out of range"));
         match (field, major) {
             (Field::Status, UNSIGNED) => self.task.status = Some(status(value)?),
             (Field::Status, NEGATIVE) => self.task.status = Some(-1 - status(value)?),
             (Field::Status | Field::Failure, SIMPLE) if value == NULL => {}
             (Field::Runs, UNSIGNED) => {
-                self.task.runs = u32::try_from(value).map_err(|_| malformed("a number out of range"))?;
+                self.task.runs =
+                    u32::try_from(value).map_err(|_| malformed("a run count is out of range"))?;
             }
-            (Field::Output(_), BYTES) => self.begin(field, value),
+            (Field::Output(_), BYTES) => self.start_string(field, value),
             (Field::Failure, TEXT) if value <= FAILURE_BYTES_MAX => {
                 self.failure = Some(Vec::new());
-                self.begin(field, value);
+                self.start_string(field, value);
             }
-            _ => return Err(malformed("a field of a task is not what it should be")),
+            _ => return Err(malformed("a task field has an invalid type or size")),
         }
         Ok(())
     }
 
-    fn begin(&mut self, field: Field, length: u64) {
+    fn start_string(&mut self, field: Field, length: u64) {
         self.string = (length > 0).then_some((field, length));
     }
 
-    /// An item that this version does not know. Those within it are as many more to pass over.
-    fn pass_over(&mut self, items: u64, in_task: bool, major: u8, value: u64) -> Result<Next, WireError> {
+    /// Skips an item that is unknown to this version. Its nested items are added to the number of items to
+    /// skip.
+    fn skip_unknown(
+        &mut self,
+        items: u64,
+        in_task: bool,
+        major: u8,
+        value: u64,
+    ) -> Result<Expected, WireError> {
         let within = match major {
             BYTES | TEXT => {
-                self.begin(Field::Unknown, value);
+                self.start_string(Field::Unknown, value);
                 0
             }
             ARRAY => value,
@@ -319,22 +331,23 @@ impl Reader {
         Ok(match (items, in_task) {
             (0, true) => self.after_field(),
             (0, false) => self.after_key(),
-            _ => Next::Unknown { items, in_task },
+            _ => Expected::Unknown { items, in_task },
         })
     }
 }
 
-/// The major type and the value in the head of an item, once all of that is there.
-fn item(head: &[u8]) -> Result<Option<(u8, u64)>, WireError> {
+/// Parses the header of a CBOR item into its major type and value. Returns `None` if the header is
+/// incomplete.
+fn parse_header(head: &[u8]) -> Result<Option<(u8, u64)>, WireError> {
     let Some((first, rest)) = head.split_first() else { return Ok(None) };
     let (major, info) = (first >> 5, first & 31);
     let length = match info {
         0..24 => return Ok(Some((major, info.into()))),
         24..28 => 1 << (info - 24),
-        _ => return Err(malformed("an item without a length")),
+        _ => return Err(malformed("an item has no definite length")),
     };
     let value = rest.iter().fold(0, |value, byte| value << 8 | u64::from(*byte));
-    // A float, or a simple value in two bytes: neither is one that is known here.
+    // A float or a two-byte simple value: map both to a type that no field accepts.
     let major = if major == SIMPLE { SIMPLE + 1 } else { major };
     Ok((rest.len() == length).then_some((major, value)))
 }

@@ -1,5 +1,5 @@
-//! The jobs of several nodes, and nothing else of these: letters arrive at once, blobs are there, and
-//! batches end when the test says so.
+//! Test harness for the job subsystems of several nodes. Messages arrive immediately, blob fetches always
+//! succeed, and batches finish when the test finishes them.
 
 use crate::context::Context;
 use crate::cordon::Service;
@@ -8,10 +8,10 @@ use crate::job::message::JobMessage;
 use crate::job::outcome::{Conclusion, concluded};
 use crate::job::ticket::{JobSpec, Pack};
 use crate::jobs::Jobs;
-use crate::jobs::view::{Others, View};
+use crate::jobs::view::{MeshQueries, View};
 use crate::letter::Letter;
 use crate::node_info::NodeInfo;
-use crate::testing::{BEGIN, Papers, node_info};
+use crate::testing::{START_TIME, TestMesh, node_info};
 use crate::worker::Worker;
 use orbweave_model::{Hash, Labels, NodeId, Resources, Selector, WorkloadName};
 use orbweave_state::membership::MemberState;
@@ -33,37 +33,37 @@ pub struct Member {
     pub jobs: Jobs,
     worker: Worker,
     pub ctx: Context,
-    /// Batches that run here.
-    pub runs: BTreeSet<u32>,
+    /// The batches running on this node.
+    pub running: BTreeSet<u32>,
     pub replies: Vec<(CommandId, Result<(), String>)>,
 }
 
-/// What all nodes see of one another.
+/// The membership state that all nodes share.
 #[derive(Default)]
 pub struct Zone {
-    pub away: BTreeSet<NodeId>,
+    pub unreachable: BTreeSet<NodeId>,
     pub cordoned: BTreeSet<NodeId>,
     nodes: BTreeMap<NodeId, Arc<NodeInfo>>,
 }
 
-impl Others for Zone {
+impl MeshQueries for Zone {
     fn state(&self, node: NodeId) -> MemberState {
-        if self.away.contains(&node) { MemberState::Down } else { MemberState::Alive }
+        if self.unreachable.contains(&node) { MemberState::Down } else { MemberState::Alive }
     }
 
     fn service(&self, node: NodeId) -> Service {
         if self.cordoned.contains(&node) { Service::Cordoned } else { Service::Open }
     }
 
-    fn free_at(&self, _: NodeId) -> Option<Resources> {
+    fn reported_free_capacity(&self, _: NodeId) -> Option<Resources> {
         None
     }
 
-    fn free_here(&self, jobs: &Resources) -> Resources {
+    fn local_free_capacity(&self, jobs: &Resources) -> Resources {
         NEED.times(2).minus(jobs)
     }
 
-    fn outputs_here(&self) -> BTreeSet<Hash> {
+    fn local_outputs(&self) -> BTreeSet<Hash> {
         BTreeSet::new()
     }
 
@@ -75,7 +75,7 @@ impl Others for Zone {
         false
     }
 
-    fn has_remote_room(&self, _: &Selector, _: &Resources) -> bool {
+    fn has_remote_capacity(&self, _: &Selector, _: &Resources) -> bool {
         false
     }
 
@@ -84,34 +84,34 @@ impl Others for Zone {
     }
 }
 
-fn view<'a>(papers: &'a Papers, zone: &'a Zone, guard: &'a RollbackGuard, labels: &'a Labels) -> View<'a> {
+fn view<'a>(papers: &'a TestMesh, zone: &'a Zone, guard: &'a RollbackGuard, labels: &'a Labels) -> View<'a> {
     View {
         authority: &papers.authority,
         guard,
         labels,
         is_leaving: false,
-        lost_at: None,
+        store_lost_at: None,
         nodes: &zone.nodes,
         gateways: &[],
         is_gateway: false,
-        others: zone,
+        mesh: zone,
     }
 }
 
 pub struct Bench {
-    pub papers: Papers,
+    pub papers: TestMesh,
     pub members: Vec<Member>,
     pub zone: Zone,
 }
 
 impl Bench {
     pub fn new(count: u8) -> Self {
-        let papers = Papers::new();
+        let papers = TestMesh::new();
         let member = |number| Member {
             jobs: Jobs::default(),
             worker: Worker::default(),
             ctx: papers.context(number),
-            runs: BTreeSet::new(),
+            running: BTreeSet::new(),
             replies: Vec::new(),
         };
         let members: Vec<Member> = (1..=count).map(member).collect();
@@ -124,10 +124,10 @@ impl Bench {
         self.members[i].ctx.me
     }
 
-    /// A job of so many batches of one task, which the first three nodes look after.
+    /// Returns a job of `batches` single-task batches, coordinated by the first three nodes.
     pub fn spec(&self, batches: u32) -> JobSpec {
         JobSpec {
-            release: self.papers.release("program", BEGIN.wall).into(),
+            release: self.papers.release("program", START_TIME.wall).into(),
             args: Vec::new(),
             env: Vec::new(),
             tasks: batches,
@@ -136,7 +136,7 @@ impl Bench {
             requires: Selector::default(),
             need: NEED,
             task_ms: 1_000,
-            deadline: BEGIN.wall + Duration::from_secs(24 * 3_600),
+            deadline: START_TIME.wall + Duration::from_secs(24 * 3_600),
             retries: 0,
             stewards: self.members.iter().take(3).map(|member| member.ctx.me).collect(),
             cancelled: false,
@@ -145,59 +145,67 @@ impl Bench {
     }
 
     pub fn ticket(&self, by: &SecretKey, name: &str, spec: &JobSpec) -> Vec<u8> {
-        self.papers.record(by, RecordKind::JOB, name, spec.encode())
+        self.papers.sign_record(by, RecordKind::JOB, name, spec.encode())
     }
 
-    /// The jobs of one node do something.
-    pub fn act<T>(&mut self, i: usize, act: impl FnOnce(&mut Jobs, &mut Context, &View<'_>) -> T) -> T {
+    /// Calls `act` with the job state of node `i`.
+    pub fn with_jobs<T>(&mut self, i: usize, act: impl FnOnce(&mut Jobs, &mut Context, &View<'_>) -> T) -> T {
         let Member { jobs, ctx, .. } = &mut self.members[i];
         act(jobs, ctx, &view(&self.papers, &self.zone, &RollbackGuard::new(), &Labels::default()))
     }
 
-    /// The same for its worker.
-    pub fn work<T>(&mut self, i: usize, act: impl FnOnce(&mut Worker, &mut Context, &View<'_>) -> T) -> T {
+    /// Calls `act` with the worker of node `i`.
+    pub fn with_worker<T>(
+        &mut self,
+        i: usize,
+        act: impl FnOnce(&mut Worker, &mut Context, &View<'_>) -> T,
+    ) -> T {
         let Member { worker, ctx, .. } = &mut self.members[i];
         act(worker, ctx, &view(&self.papers, &self.zone, &RollbackGuard::new(), &Labels::default()))
     }
 
-    /// As the node does it.
+    /// Routes a message to the jobs or the worker of node `i`, as a real node does.
     fn deliver(&mut self, from: NodeId, i: usize, message: JobMessage) {
         match message {
-            JobMessage::Run(job, batch, ticket, input) => self.work(i, |worker, ctx, view| {
+            JobMessage::Run(job, batch, ticket, input) => self.with_worker(i, |worker, ctx, view| {
                 worker.on_run(ctx, view, from, (job, batch), ticket, input);
             }),
             JobMessage::Over(job, batch) => {
-                self.work(i, |worker, ctx, view| worker.on_batch_over(ctx, view, from, job, batch));
+                self.with_worker(i, |worker, ctx, view| {
+                    worker.on_batch_concluded(ctx, view, from, job, batch)
+                });
             }
             JobMessage::Ran(job, batch, ran) => {
-                self.act(i, |jobs, ctx, view| jobs.on_ran(ctx, view, from, (job, batch), ran));
+                self.with_jobs(i, |jobs, ctx, view| {
+                    jobs.on_worker_response(ctx, view, from, (job, batch), ran)
+                });
             }
-            message => self.act(i, |jobs, ctx, view| jobs.handle_message(ctx, view, from, message)),
+            message => self.with_jobs(i, |jobs, ctx, view| jobs.handle_message(ctx, view, from, message)),
         }
     }
 
-    /// An operator hands a job in, and all that follows from it at once happens.
+    /// Submits a job on node `i` as an operator, and processes all immediate effects.
     pub fn submit(&mut self, i: usize, name: &str, spec: &JobSpec) {
         let ticket = self.ticket(&self.papers.operator, name, spec);
-        self.act(i, |jobs, ctx, view| jobs.submit(ctx, view, CommandId(0), &ticket));
-        self.settle();
+        self.with_jobs(i, |jobs, ctx, view| jobs.submit(ctx, view, CommandId(0), &ticket));
+        self.run_until_idle();
     }
 
-    pub fn letter(&mut self, from: usize, to: usize, message: JobMessage) {
+    pub fn send_message(&mut self, from: usize, to: usize, message: JobMessage) {
         let from = self.id(from);
         self.deliver(from, to, message);
-        self.settle();
+        self.run_until_idle();
     }
 
-    /// All that is to be sent, written and fetched is, until nothing is left.
-    pub fn settle(&mut self) {
+    /// Processes all messages, writes and fetches until none are left.
+    pub fn run_until_idle(&mut self) {
         while (0..self.members.len()).any(|i| self.step(i)) {}
     }
 
     fn step(&mut self, i: usize) -> bool {
         let me = self.id(i);
         let ctx = &mut self.members[i].ctx;
-        if let Some(Letter::Job(message)) = ctx.next_own_letter() {
+        if let Some(Letter::Job(message)) = ctx.next_loopback_message() {
             self.deliver(me, i, message);
             return true;
         }
@@ -208,67 +216,68 @@ impl Bench {
         match output {
             Output::Persist { batch, .. } => {
                 let Member { jobs, ctx, .. } = &mut self.members[i];
-                for (to, letter) in ctx.committed(batch).unwrap_or_default() {
-                    if let Letter::Job(message) = &letter {
+                for (to, outgoing) in ctx.take_committed_messages(batch).unwrap_or_default() {
+                    if let Letter::Job(message) = &outgoing {
                         jobs.on_committed(ctx, message);
                     }
-                    ctx.send(to, letter);
+                    ctx.send(to, outgoing);
                 }
             }
             Output::Letter { to, bytes } => {
-                let is_there = !self.zone.away.contains(&to) && !self.zone.away.contains(&me);
-                let to = self.members.iter().position(|member| member.ctx.me == to && is_there);
+                let is_reachable =
+                    !self.zone.unreachable.contains(&to) && !self.zone.unreachable.contains(&me);
+                let to = self.members.iter().position(|member| member.ctx.me == to && is_reachable);
                 if let (Some(to), Ok(Letter::Job(message))) = (to, Letter::decode(&bytes)) {
                     self.deliver(me, to, message);
                 }
             }
             Output::Fetch { hash, .. } => {
-                self.work(i, |worker, ctx, view| worker.on_blob(ctx, view, hash, true));
-                self.act(i, |jobs, ctx, view| jobs.on_blob(ctx, view, hash, &Ok(())));
+                self.with_worker(i, |worker, ctx, view| worker.on_blob(ctx, view, hash, true));
+                self.with_jobs(i, |jobs, ctx, view| jobs.on_blob(ctx, view, hash, &Ok(())));
             }
-            Output::RunLot(run) => drop(self.members[i].runs.insert(run.lot)),
-            Output::StopLot { lot: batch, .. } => drop(self.members[i].runs.remove(&batch)),
+            Output::RunLot(run) => drop(self.members[i].running.insert(run.lot)),
+            Output::StopLot { lot: batch, .. } => drop(self.members[i].running.remove(&batch)),
             Output::Reply { id, result } => self.members[i].replies.push((id, result)),
             _ => {}
         }
         true
     }
 
-    /// Seconds pass for all that are not away.
-    pub fn pass(&mut self, seconds: u32) {
+    /// Advances time on all nodes, and ticks the reachable ones once per second.
+    pub fn advance_secs(&mut self, seconds: u32) {
         for _ in 0..seconds {
             for i in 0..self.members.len() {
                 let now = &mut self.members[i].ctx.now;
                 (now.mono, now.wall) = (now.mono + Duration::from_secs(1), now.wall + Duration::from_secs(1));
-                if !self.zone.away.contains(&self.id(i)) {
-                    self.act(i, Jobs::tick);
-                    self.work(i, Worker::tick);
+                if !self.zone.unreachable.contains(&self.id(i)) {
+                    self.with_jobs(i, Jobs::tick);
+                    self.with_worker(i, Worker::tick);
                 }
             }
-            self.settle();
+            self.run_until_idle();
         }
     }
 
-    /// A batch that runs on a node ends well.
-    pub fn end(&mut self, i: usize, name: &str, batch: u32) {
-        assert!(self.members[i].runs.remove(&batch), "lot {batch} does not run on node {i}");
+    /// Completes a batch that is running on node `i` successfully.
+    pub fn finish_batch(&mut self, i: usize, name: &str, batch: u32) {
+        assert!(self.members[i].running.remove(&batch), "batch {batch} is not running on node {i}");
         let output = Pack { hash: Hash::of(format!("{name} {batch}").as_bytes()), size: 10 };
         let (name, outcome) = (name.parse().unwrap(), Ok(LotOutput { output, failed: 0 }));
-        self.work(i, |worker, ctx, view| worker.on_batch_ended(ctx, view, name, batch, outcome));
-        self.settle();
+        self.with_worker(i, |worker, ctx, view| worker.on_batch_ended(ctx, view, name, batch, outcome));
+        self.run_until_idle();
     }
 
-    /// Where each batch runs.
+    /// Returns the node index and number of each running batch.
     pub fn running(&self) -> Vec<(usize, u32)> {
         let runs = self
             .members
             .iter()
             .enumerate()
-            .flat_map(|(i, member)| member.runs.iter().map(move |batch| (i, *batch)));
+            .flat_map(|(i, member)| member.running.iter().map(move |batch| (i, *batch)));
         runs.collect()
     }
 
-    /// What most stewards say of a job.
+    /// Returns the conclusions of a job that a majority of the coordinators reports.
     pub fn concluded(&self, name: &str, spec: &JobSpec) -> BTreeMap<u32, Conclusion> {
         let name: WorkloadName = name.parse().unwrap();
         let reports = self.members.iter().flat_map(|member| member.jobs.reports(&member.ctx, Some(&name)));

@@ -1,4 +1,4 @@
-//! Jobs alone, rule by rule.
+//! Unit tests of jobs in isolation.
 
 mod bench;
 
@@ -17,75 +17,75 @@ fn name() -> WorkloadName {
     "job".parse().unwrap()
 }
 
-/// Whether each batch has a receipt that most stewards recorded.
+/// Returns whether every batch has a receipt that a majority of the coordinators recorded.
 fn all_ran(bench: &Bench, spec: &JobSpec) -> bool {
     let concluded = bench.concluded("job", spec);
     concluded.len() as u32 == spec.lots() && concluded.values().all(|c| matches!(c, Conclusion::Ran(_)))
 }
 
 #[test]
-fn a_job_is_accepted_once_most_stewards_have_it() {
+fn job_is_accepted_once_a_majority_of_coordinators_has_it() {
     let mut bench = Bench::new(3);
     let spec = bench.spec(1);
     let others = [bench.id(1), bench.id(2)];
-    bench.zone.away.extend(others);
+    bench.zone.unreachable.extend(others);
     bench.submit(0, "job", &spec);
-    bench.pass(5);
+    bench.advance_secs(5);
     assert_eq!(bench.members[0].replies, []);
-    bench.zone.away.remove(&others[0]);
-    bench.pass(3);
+    bench.zone.unreachable.remove(&others[0]);
+    bench.advance_secs(3);
     assert_eq!(bench.members[0].replies, [DONE]);
 }
 
 #[test]
-fn a_job_that_most_stewards_lack_for_long_is_given_back_with_who_lacks_it() {
+fn submission_times_out_and_names_the_missing_coordinators() {
     let mut bench = Bench::new(3);
     let spec = bench.spec(1);
     let others = [bench.id(1), bench.id(2)];
-    bench.zone.away.extend(others);
+    bench.zone.unreachable.extend(others);
     bench.submit(0, "job", &spec);
-    bench.pass(121);
-    let (_, answer) = bench.members[0].replies.pop().unwrap();
-    let why = answer.unwrap_err();
+    bench.advance_secs(121);
+    let (_, reply) = bench.members[0].replies.pop().unwrap();
+    let why = reply.unwrap_err();
     assert!(others.iter().all(|node| why.contains(&node.short())), "{why}");
 }
 
 #[test]
-fn lots_go_to_the_leaders_own_node_first_and_then_to_others() {
+fn batches_go_to_the_leaders_node_first_and_then_to_others() {
     let mut bench = Bench::new(3);
     bench.submit(0, "job", &bench.spec(6));
-    bench.pass(1);
+    bench.advance_secs(1);
     let running = bench.running();
     assert_eq!(running.len(), 6, "{running:?}");
     assert!(running.starts_with(&[(0, 0), (0, 1)]), "{running:?}");
 }
 
 #[test]
-fn a_node_out_of_service_gets_no_lot() {
+fn cordoned_node_gets_no_batch() {
     let mut bench = Bench::new(3);
     let cordoned = bench.id(0);
     bench.zone.cordoned.insert(cordoned);
     bench.submit(0, "job", &bench.spec(4));
-    bench.pass(3);
+    bench.advance_secs(3);
     let running = bench.running();
     assert!(running.len() == 4 && running.iter().all(|(node, _)| *node != 0), "{running:?}");
 }
 
 #[test]
-fn a_lot_is_concluded_once_most_stewards_recorded_its_receipt() {
+fn batch_is_concluded_once_a_majority_records_its_receipt() {
     let mut bench = Bench::new(3);
     let spec = bench.spec(1);
     bench.submit(0, "job", &spec);
-    bench.zone.away.extend([bench.id(1), bench.id(2)]);
-    bench.end(0, "job", 0);
-    assert!(bench.concluded("job", &spec).is_empty(), "one steward concludes nothing");
-    bench.zone.away.clear();
-    bench.pass(3);
+    bench.zone.unreachable.extend([bench.id(1), bench.id(2)]);
+    bench.finish_batch(0, "job", 0);
+    assert!(bench.concluded("job", &spec).is_empty(), "one coordinator cannot conclude a batch");
+    bench.zone.unreachable.clear();
+    bench.advance_secs(3);
     assert!(all_ran(&bench, &spec));
 }
 
 #[test]
-fn a_lot_whose_worker_is_lost_runs_elsewhere() {
+fn batch_of_a_lost_worker_runs_elsewhere() {
     let mut bench = Bench::new(4);
     let spec = bench.spec(1);
     let cordoned: Vec<_> = (0..3).map(|i| bench.id(i)).collect();
@@ -93,101 +93,105 @@ fn a_lot_whose_worker_is_lost_runs_elsewhere() {
     bench.submit(0, "job", &spec);
     assert_eq!(bench.running(), [(3, 0)]);
     let (lost, next) = (bench.id(3), bench.id(2));
-    bench.zone.away.insert(lost);
+    bench.zone.unreachable.insert(lost);
     bench.zone.cordoned.remove(&next);
-    bench.pass(2);
+    bench.advance_secs(2);
     assert_eq!(bench.running(), [(2, 0), (3, 0)]);
-    bench.end(2, "job", 0);
+    bench.finish_batch(2, "job", 0);
     assert!(all_ran(&bench, &spec));
 }
 
 #[test]
-fn a_lot_that_all_nodes_refuse_is_given_up_with_the_reason() {
+fn batch_that_all_nodes_refuse_is_abandoned_with_the_reason() {
     let mut bench = Bench::new(3);
     let spec = bench.spec(1);
     bench.submit(0, "job", &spec);
     for _ in 0..60 {
         for (worker, batch) in bench.running() {
-            bench.members[worker].runs.clear();
+            bench.members[worker].running.clear();
             let failed = Err("it traps".to_owned());
-            bench.work(worker, |worker, ctx, view| worker.on_batch_ended(ctx, view, name(), batch, failed));
+            bench.with_worker(worker, |worker, ctx, view| {
+                worker.on_batch_ended(ctx, view, name(), batch, failed)
+            });
         }
-        bench.pass(1);
+        bench.advance_secs(1);
     }
     assert_eq!(bench.concluded("job", &spec)[&0], Conclusion::GivenUp("it traps".to_owned()));
 }
 
 #[test]
-fn the_next_steward_leads_where_the_leader_is_silent_and_keeps_what_was_concluded() {
+fn next_coordinator_takes_over_from_a_silent_leader_and_keeps_conclusions() {
     let mut bench = Bench::new(3);
     let spec = bench.spec(2);
     bench.submit(0, "job", &spec);
     let (worker, _) = bench.running()[0];
-    bench.end(worker, "job", 0);
+    bench.finish_batch(worker, "job", 0);
     let before = bench.concluded("job", &spec);
     assert_eq!(before.keys().copied().collect::<Vec<_>>(), [0]);
-    bench.zone.away.insert(bench.id(0));
-    bench.pass(15);
+    bench.zone.unreachable.insert(bench.id(0));
+    bench.advance_secs(15);
     let (worker, batch) = *bench.running().last().unwrap();
     assert!(worker > 0 && batch == 1, "{:?}", bench.running());
-    bench.end(worker, "job", 1);
+    bench.finish_batch(worker, "job", 1);
     assert!(all_ran(&bench, &spec));
     assert_eq!(bench.concluded("job", &spec)[&0], before[&0]);
 }
 
 #[test]
-fn a_steward_that_was_away_gets_a_job_that_is_over() {
+fn returning_coordinator_receives_a_finished_job() {
     let mut bench = Bench::new(3);
     let spec = bench.spec(1);
     let late = bench.id(2);
-    bench.zone.away.insert(late);
+    bench.zone.unreachable.insert(late);
     bench.submit(0, "job", &spec);
-    bench.end(0, "job", 0);
-    bench.pass(2);
-    // Its leader is restarted, and nobody need lead it any more.
-    bench.members[0].jobs.stewarded.get_mut(&name()).unwrap().lead = None;
-    bench.pass(20);
-    assert!(bench.members[2].jobs.stewarded.is_empty());
-    bench.zone.away.clear();
-    bench.pass(40);
-    assert!(bench.members.iter().all(|member| member.jobs.stewarded[&name()].is_over));
+    bench.finish_batch(0, "job", 0);
+    bench.advance_secs(2);
+    // Simulate a restart of the leader: the finished job then has no leader.
+    bench.members[0].jobs.coordinated.get_mut(&name()).unwrap().leadership = None;
+    bench.advance_secs(20);
+    assert!(bench.members[2].jobs.coordinated.is_empty());
+    bench.zone.unreachable.clear();
+    bench.advance_secs(40);
+    assert!(bench.members.iter().all(|member| member.jobs.coordinated[&name()].is_finished));
     assert!(all_ran(&bench, &spec));
 }
 
 #[test]
-fn a_steward_that_forgot_counts_again_once_others_told_it() {
+fn coordinator_that_lost_its_state_votes_again_after_recovery() {
     let mut bench = Bench::new(3);
     let spec = bench.spec(1);
     bench.submit(0, "job", &spec);
-    let counts = |bench: &Bench| bench.members[1].jobs.stewarded[&name()].counts();
-    assert!(counts(&bench));
-    bench.members[1].jobs.recall();
+    let can_vote = |bench: &Bench| bench.members[1].jobs.coordinated[&name()].can_vote();
+    assert!(can_vote(&bench));
+    bench.members[1].jobs.start_recovery();
     let others = [bench.id(0), bench.id(2)];
-    bench.zone.away.extend(others);
-    bench.pass(10);
-    assert!(!counts(&bench), "nobody told it anything");
-    bench.zone.away.clear();
-    bench.pass(10);
-    assert!(counts(&bench));
+    bench.zone.unreachable.extend(others);
+    bench.advance_secs(10);
+    assert!(!can_vote(&bench), "no other coordinator has responded");
+    bench.zone.unreachable.clear();
+    bench.advance_secs(10);
+    assert!(can_vote(&bench));
 }
 
 #[test]
-fn a_job_that_is_called_off_runs_no_more() {
+fn cancelled_job_stops_running() {
     let mut bench = Bench::new(3);
     let spec = bench.spec(2);
     bench.submit(0, "job", &spec);
     bench.submit(0, "job", &JobSpec { cancelled: true, ..spec.clone() });
-    bench.pass(2);
+    bench.advance_secs(2);
     assert_eq!(bench.running(), []);
     let ends: Vec<Conclusion> = bench.concluded("job", &spec).into_values().collect();
     assert_eq!(ends, [Conclusion::Cancelled, Conclusion::Cancelled]);
 }
 
-/// Why a steward that is asked to take a job refuses it.
+/// Sends a job to a coordinator, and returns the reason if it refuses.
 fn refusal(bench: &mut Bench, by: &SecretKey, name: &str, spec: &JobSpec) -> Option<String> {
     let ticket = bench.ticket(by, name, spec);
     let from = bench.id(1);
-    bench.act(0, |jobs, ctx, view| jobs.handle_message(ctx, view, from, JobMessage::Take(ticket.into())));
+    bench.with_jobs(0, |jobs, ctx, view| {
+        jobs.handle_message(ctx, view, from, JobMessage::Take(ticket.into()))
+    });
     let mut why = None;
     while let Some(output) = bench.members[0].ctx.poll_output() {
         match output {
@@ -203,19 +207,23 @@ fn refusal(bench: &mut Bench, by: &SecretKey, name: &str, spec: &JobSpec) -> Opt
 }
 
 #[test]
-fn a_steward_says_why_it_refuses_a_job() {
+fn coordinator_reports_why_it_refuses_a_job() {
     let mut bench = Bench::new(4);
-    let (operator, stranger) = (bench.papers.operator.clone(), SecretKey::from_bytes([9; 32]));
+    let (operator, unauthorized) = (bench.papers.operator.clone(), SecretKey::from_bytes([9; 32]));
     let good = bench.spec(1);
     let mut refused = |by: &SecretKey, spec: &JobSpec, part: &str| {
         let why = refusal(&mut bench, by, "job", spec).expect("it is refused");
         assert!(why.contains(part), "{why}");
     };
-    refused(&stranger, &good, "its author has no right to run jobs here");
-    refused(&operator, &JobSpec { tasks: 0, ..good.clone() }, "it has no task");
-    refused(&operator, &JobSpec { deadline: Wall(1), ..good.clone() }, "its time is long over");
-    let stewards = good.stewards[1..].to_vec();
-    refused(&operator, &JobSpec { stewards, ..good.clone() }, "the ticket names other stewards");
+    refused(&unauthorized, &good, "its author is not authorized to run jobs in this mesh");
+    refused(&operator, &JobSpec { tasks: 0, ..good.clone() }, "it has no tasks");
+    refused(&operator, &JobSpec { deadline: Wall(1), ..good.clone() }, "the job has expired");
+    let coordinators = good.stewards[1..].to_vec();
+    refused(
+        &operator,
+        &JobSpec { stewards: coordinators, ..good.clone() },
+        "the ticket does not name this node as a coordinator",
+    );
     refused(&operator, &JobSpec { release: Vec::new().into(), ..good.clone() }, "the release is malformed");
     assert_eq!(refusal(&mut bench, &operator, "job", &good), None);
     let other = JobSpec { retries: 1, ..good.clone() };
@@ -225,38 +233,38 @@ fn a_steward_says_why_it_refuses_a_job() {
         assert_eq!(refusal(&mut bench, &operator, &format!("job-{n}"), &good), None);
     }
     let why = refusal(&mut bench, &operator, "one-more", &good).unwrap();
-    assert!(why.contains("jobs that are not over"), "{why}");
+    assert!(why.contains("unfinished jobs"), "{why}");
 }
 
 #[test]
-fn a_worker_runs_only_what_a_steward_hands_out() {
+fn worker_runs_only_batches_from_a_coordinator() {
     let mut bench = Bench::new(5);
     let spec = bench.spec(1);
     let ticket = bench.ticket(&bench.papers.operator, "job", &spec);
     let run = |ticket: Option<Vec<u8>>| JobMessage::Run(name(), 0, ticket.map(Into::into), None);
-    bench.letter(4, 3, run(Some(ticket.clone())));
-    assert_eq!(bench.running(), [], "its sender is no steward");
-    bench.letter(0, 3, run(Some(ticket)));
+    bench.send_message(4, 3, run(Some(ticket.clone())));
+    assert_eq!(bench.running(), [], "the sender is not a coordinator");
+    bench.send_message(0, 3, run(Some(ticket)));
     assert_eq!(bench.running(), [(3, 0)]);
-    bench.letter(4, 3, JobMessage::Over(name(), 0));
+    bench.send_message(4, 3, JobMessage::Over(name(), 0));
     assert_eq!(bench.running(), [(3, 0)]);
-    bench.letter(0, 3, JobMessage::Over(name(), 0));
+    bench.send_message(0, 3, JobMessage::Over(name(), 0));
     assert_eq!(bench.running(), []);
 }
 
 #[test]
-fn who_does_not_lead_a_job_changes_nothing_of_it() {
+fn messages_from_unauthorized_senders_do_not_affect_a_job() {
     let mut bench = Bench::new(4);
     let spec = bench.spec(1);
     bench.submit(0, "job", &spec);
     let identity = spec.identity(&bench.papers.operator.public());
-    // Of these the first is no steward, and the second would lead under a ballot beyond all bounds.
+    // The first sender is not a coordinator, and the second uses an implausibly high ballot.
     for (from, ballot) in [(3, 3), (2, u64::MAX - 1)] {
-        bench.letter(from, 1, JobMessage::Among(name(), identity, StewardMessage::Prepare(ballot)));
-        assert_eq!(bench.members[1].jobs.stewarded[&name()].promised, 0);
+        bench.send_message(from, 1, JobMessage::Among(name(), identity, StewardMessage::Prepare(ballot)));
+        assert_eq!(bench.members[1].jobs.coordinated[&name()].promised, 0);
     }
-    bench.letter(3, 0, JobMessage::Ran(name(), 0, Ran::Unable("a lie".to_owned())));
+    bench.send_message(3, 0, JobMessage::Ran(name(), 0, Ran::Unable("a lie".to_owned())));
     assert_eq!(bench.running().len(), 1);
-    let lead = bench.members[0].jobs.stewarded[&name()].lead.as_ref().unwrap();
-    assert_eq!(lead.waits, None);
+    let lead = bench.members[0].jobs.coordinated[&name()].leadership.as_ref().unwrap();
+    assert_eq!(lead.wait_reason, None);
 }

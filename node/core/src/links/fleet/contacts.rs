@@ -1,31 +1,34 @@
-//! When a node on scheduled links is in contact next, and with whom: by the rule that its hosts go by when they link
-//! to it.
+//! Predicts the next contacts of a node on scheduled links, using the same rule by which its hosts decide to
+//! link to it.
 
-use super::{AHEAD, HOSTS, SAMPLE, Scheduled};
+use super::{CONTACT_LOOKAHEAD, HOSTS, SAMPLE, ScheduledNode};
 use crate::links::Links;
 use orbweave_contact::{Contact, DelayRange, GroundStation, Moment, Window, allocation};
 use orbweave_model::{NodeId, Wall};
 use orbweave_scheduler::rank;
 use std::collections::BTreeMap;
 
-/// Contacts that are told: the next passes over a few stations.
-const CONTACTS_TOLD: usize = 16;
-/// Light takes no longer to a low orbit, within what a station sees of it.
+/// Number of contacts after which prediction stops: enough for the next passes over a few stations.
+const PREDICTED_CONTACTS_MAX: usize = 16;
+/// Upper bound on the propagation delay between a station and a visible satellite in low orbit.
 const DELAY_US: u64 = 15_000;
 
 impl Links {
-    /// The next contacts of another node on scheduled links with each of its hosts, while these are alive. It takes
-    /// tenths of a second where there are hundreds of stations: for what waits, not for each look.
+    /// Returns the next contacts between a node on scheduled links and its hosts, considering only hosts in
+    /// `alive`.
+    ///
+    /// Takes tenths of a second with hundreds of stations. Call it only to route queued messages, not on
+    /// every tick.
     pub fn contacts(&self, node: NodeId, from: Wall, alive: &[NodeId]) -> Vec<Contact<NodeId>> {
         let Some(other) = self.fleet.scheduled.get(&node) else { return Vec::new() };
         let stations = self.fleet.live_stations(|station| alive.contains(&station));
         let (mut contacts, mut open) = (Vec::new(), BTreeMap::<NodeId, Wall>::new());
-        let ends = from + AHEAD;
+        let ends = from + CONTACT_LOOKAHEAD;
         let mut at = allocation(from).begins;
-        while at < ends && (contacts.len() < CONTACTS_TOLD || !open.is_empty()) {
+        while at < ends && (contacts.len() < PREDICTED_CONTACTS_MAX || !open.is_empty()) {
             let hosts = other.hosts_at(node, at, alive, &stations);
             contacts.extend(open.extract_if(.., |host, _| !hosts.contains(host)).map(|open| (open, at)));
-            if contacts.len() < CONTACTS_TOLD {
+            if contacts.len() < PREDICTED_CONTACTS_MAX {
                 for host in hosts {
                     open.entry(host).or_insert(at);
                 }
@@ -40,8 +43,8 @@ impl Links {
     }
 }
 
-impl Scheduled {
-    /// The hosts that link to it at a moment.
+impl ScheduledNode {
+    /// Returns the hosts that link to `node` at time `at`.
     fn hosts_at(
         &self,
         node: NodeId,
@@ -56,7 +59,7 @@ impl Scheduled {
         let position =
             self.chart.satellite.as_ref().and_then(|satellite| satellite.whereabouts(&Moment::at(at)));
         let Some(position) = position else { return Vec::new() };
-        let see = stations.iter().filter(|(_, station)| station.range_if_seen(position).is_some());
-        rank::placers(&node.short(), 0, see.map(|(host, _)| *host), HOSTS)
+        let visible = stations.iter().filter(|(_, station)| station.range_if_seen(position).is_some());
+        rank::placers(&node.short(), 0, visible.map(|(host, _)| *host), HOSTS)
     }
 }

@@ -1,91 +1,91 @@
-//! The messages of several nodes, and nothing else of these: where workloads run, who is linked to whom and what a
-//! disk does is as the test says.
+//! Test harness that runs only the messaging logic of several nodes. The test controls workload placement,
+//! links and disk behaviour.
 
 use crate::context::Context;
 use crate::entry::Entry;
 use crate::io::{BatchId, CommandId, Output, Write};
 use crate::letter::Letter;
-use crate::messages::view::{Known, Others, View};
+use crate::messages::view::{MessagingQueries, View, WorkloadStatus};
 use crate::messages::{
     Delivery, MessageId, MessageOutput, Messages, Publication, PublishError, Topic, Topics, inbox,
 };
 use crate::messaging::custody::CustodyMessage;
-use crate::testing::Papers;
+use crate::testing::TestMesh;
 use orbweave_contact::Contact;
 use orbweave_model::{InstanceId, Mono, NodeId, Wall, WorkloadName, limit, wire};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-/// One node.
+/// One simulated node.
 pub struct Member {
     pub messages: Messages,
     pub ctx: Context,
-    /// What is durable, and what is on its way there while the disk stands still.
+    /// The persisted entries. Writes wait in `pending` while the disk is stalled.
     pub disk: BTreeMap<Vec<u8>, Vec<u8>>,
     pub pending: VecDeque<(BatchId, Vec<Write>)>,
     pub is_stalled: bool,
     pub published: Vec<(CommandId, Result<MessageId, PublishError>)>,
-    /// What instances got, in order.
-    pub got: Vec<Delivery>,
-    /// Instances say this; nothing where they say nothing.
-    pub answer: Option<Result<(), String>>,
+    /// The deliveries to this node's instances, in order.
+    pub deliveries: Vec<Delivery>,
+    /// The result that instances return for each delivery, or `None` if they never respond.
+    pub delivery_result: Option<Result<(), String>>,
     pub events: Vec<String>,
 }
 
-/// What nodes see of one another.
+/// The mesh state shared by all simulated nodes.
 #[derive(Default)]
 pub struct World {
     pub workloads: BTreeMap<WorkloadName, Option<Topics>>,
-    /// Who runs what.
-    pub runs: BTreeSet<(WorkloadName, usize)>,
-    /// Pairs without a link, the smaller number first.
-    pub cut: BTreeSet<(usize, usize)>,
-    /// Those on scheduled links.
+    /// Replica placement, as (workload, node index) pairs.
+    pub placements: BTreeSet<(WorkloadName, usize)>,
+    /// Pairs of nodes without a link, lower index first.
+    pub cut_links: BTreeSet<(usize, usize)>,
+    /// Indices of the nodes on scheduled links.
     pub satellites: BTreeSet<usize>,
     pub contacts: Vec<(usize, usize, u64, u64)>,
     pub ids: Vec<NodeId>,
-    /// Those that are taken out of service.
+    /// Indices of the drained nodes.
     pub drained: BTreeSet<usize>,
     pub is_unsettled: bool,
 }
 
-struct Sight<'a>(&'a World, usize);
+struct NodePerspective<'a>(&'a World, usize);
 
 impl World {
-    fn number(&self, node: NodeId) -> usize {
+    fn index_of(&self, node: NodeId) -> usize {
         self.ids.iter().position(|id| *id == node).unwrap_or(usize::MAX)
     }
 
     pub fn are_linked(&self, a: usize, b: usize) -> bool {
-        a != b && a.max(b) < self.ids.len() && !self.cut.contains(&(a.min(b), a.max(b)))
+        a != b && a.max(b) < self.ids.len() && !self.cut_links.contains(&(a.min(b), a.max(b)))
     }
 }
 
-impl Others for Sight<'_> {
-    fn known(&self, workload: &WorkloadName) -> Known<'_> {
-        let Sight(world, me) = self;
-        let is_known = !world.satellites.contains(me) || world.runs.contains(&(workload.clone(), *me));
+impl MessagingQueries for NodePerspective<'_> {
+    fn workload_status(&self, workload: &WorkloadName) -> WorkloadStatus<'_> {
+        let NodePerspective(world, me) = self;
+        let is_known = !world.satellites.contains(me) || world.placements.contains(&(workload.clone(), *me));
         match world.workloads.get(workload).filter(|_| is_known) {
-            None => Known::Nothing,
-            Some(None) => Known::Deleted,
-            Some(Some(topics)) => Known::Wanted(topics),
+            None => WorkloadStatus::Unknown,
+            Some(None) => WorkloadStatus::Deleted,
+            Some(Some(topics)) => WorkloadStatus::Deployed(topics),
         }
     }
 
     fn subscribers(&self, topic: &Topic) -> Vec<WorkloadName> {
-        let subscribes = |name: &&WorkloadName| match self.known(name) {
-            Known::Wanted(topics) => topics.subscribes_to(topic),
+        let subscribes = |name: &&WorkloadName| match self.workload_status(name) {
+            WorkloadStatus::Deployed(topics) => topics.subscribes_to(topic),
             _ => false,
         };
         self.0.workloads.keys().filter(subscribes).cloned().collect()
     }
 
     fn instances(&self, workload: &WorkloadName) -> Vec<(u32, InstanceId)> {
-        let runs = self.0.runs.contains(&(workload.clone(), self.1));
+        let runs = self.0.placements.contains(&(workload.clone(), self.1));
         runs.then_some((0, InstanceId(7))).into_iter().collect()
     }
 
-    fn call_time(&self, _: &WorkloadName) -> Duration {
+    fn call_timeout(&self, _: &WorkloadName) -> Duration {
         Duration::from_secs(10)
     }
 
@@ -94,7 +94,7 @@ impl Others for Sight<'_> {
     }
 
     fn holders(&self, workload: &WorkloadName) -> Vec<NodeId> {
-        let runs = self.0.runs.iter().filter(|(name, node)| name == workload && *node != self.1);
+        let runs = self.0.placements.iter().filter(|(name, node)| name == workload && *node != self.1);
         runs.map(|(_, node)| self.0.ids[*node]).collect()
     }
 
@@ -103,11 +103,11 @@ impl Others for Sight<'_> {
     }
 
     fn neighbours(&self) -> Vec<NodeId> {
-        let takes = |other: &usize| {
-            let is_there = self.0.are_linked(self.1, *other) && !self.0.drained.contains(other);
-            is_there && !self.0.satellites.contains(other)
+        let is_eligible = |other: &usize| {
+            let is_available = self.0.are_linked(self.1, *other) && !self.0.drained.contains(other);
+            is_available && !self.0.satellites.contains(other)
         };
-        (0..self.0.ids.len()).filter(takes).map(|node| self.0.ids[node]).collect()
+        (0..self.0.ids.len()).filter(is_eligible).map(|node| self.0.ids[node]).collect()
     }
 
     fn hosts(&self) -> Vec<NodeId> {
@@ -116,11 +116,11 @@ impl Others for Sight<'_> {
     }
 
     fn is_linked(&self, node: NodeId) -> bool {
-        self.0.are_linked(self.1, self.0.number(node))
+        self.0.are_linked(self.1, self.0.index_of(node))
     }
 
     fn is_scheduled(&self, node: NodeId) -> bool {
-        self.0.satellites.contains(&self.0.number(node))
+        self.0.satellites.contains(&self.0.index_of(node))
     }
 
     fn round_trip(&self, _: NodeId) -> Duration {
@@ -140,22 +140,22 @@ impl Others for Sight<'_> {
     }
 
     fn name(&self, node: NodeId) -> String {
-        format!("node-{}", self.0.number(node))
+        format!("node-{}", self.0.index_of(node))
     }
 }
 
 pub struct Bench {
-    pub papers: Papers,
+    pub papers: TestMesh,
     pub members: Vec<Member>,
     pub world: World,
-    /// Letters that are on their way. Where there are dice, these draw the next one.
-    pub flying: Vec<(usize, usize, CustodyMessage)>,
-    pub dice: Option<u64>,
-    /// Answers get lost.
-    pub loses_answers: bool,
-    /// A node of the first release, and what it read over.
-    pub old: Option<usize>,
-    pub unread: Vec<CustodyMessage>,
+    /// Custody messages in transit. They arrive in order, or in random order if `reorder_seed` is set.
+    pub in_flight: Vec<(usize, usize, CustodyMessage)>,
+    pub reorder_seed: Option<u64>,
+    /// Whether responses are dropped in transit.
+    pub drops_responses: bool,
+    /// Index of a node of the first release. The custody messages that it ignores are collected in `ignored`.
+    pub legacy_node: Option<usize>,
+    pub ignored: Vec<CustodyMessage>,
     commands: u64,
 }
 
@@ -163,7 +163,7 @@ pub fn name(name: &str) -> WorkloadName {
     name.parse().unwrap()
 }
 
-/// What a workload may publish and subscribe to.
+/// Builds `Topics` from two whitespace-separated lists of filters.
 pub fn topics(publishes: &str, subscribes: &str) -> Topics {
     let filters = |text: &str| text.split_whitespace().map(|filter| filter.parse().unwrap()).collect();
     let mut topics = Topics::default();
@@ -172,9 +172,9 @@ pub fn topics(publishes: &str, subscribes: &str) -> Topics {
 }
 
 impl Bench {
-    /// Nodes that are linked, with a workload `shop` on the first that publishes `orders.*`.
+    /// Creates `count` fully linked nodes. The first runs a workload `shop` that may publish to `orders.*`.
     pub fn new(count: u8) -> Self {
-        let papers = Papers::new();
+        let papers = TestMesh::new();
         let member = |number| Member {
             messages: Messages::default(),
             ctx: papers.context(number),
@@ -182,34 +182,49 @@ impl Bench {
             pending: VecDeque::new(),
             is_stalled: false,
             published: Vec::new(),
-            got: Vec::new(),
-            answer: Some(Ok(())),
+            deliveries: Vec::new(),
+            delivery_result: Some(Ok(())),
             events: Vec::new(),
         };
         let members: Vec<Member> = (1..=count).map(member).collect();
         let world = World { ids: members.iter().map(|member| member.ctx.me).collect(), ..World::default() };
         let (flying, unread) = (Vec::new(), Vec::new());
         let (dice, old, loses_answers, commands) = (None, None, false, 0);
-        let mut bench = Self { papers, members, world, flying, dice, loses_answers, old, unread, commands };
+        let mut bench = Self {
+            papers,
+            members,
+            world,
+            in_flight: flying,
+            reorder_seed: dice,
+            drops_responses: loses_answers,
+            legacy_node: old,
+            ignored: unread,
+            commands,
+        };
         bench.deploy("shop", topics("orders.*", ""), &[0]);
         bench
     }
 
-    /// A workload runs on these nodes.
+    /// Deploys a workload on the given nodes, replacing any earlier placement.
     pub fn deploy(&mut self, workload: &str, topics: Topics, nodes: &[usize]) {
         self.world.workloads.insert(name(workload), Some(topics));
-        self.world.runs.retain(|(other, _)| other.as_str() != workload);
-        self.world.runs.extend(nodes.iter().map(|node| (name(workload), *node)));
+        self.world.placements.retain(|(other, _)| other.as_str() != workload);
+        self.world.placements.extend(nodes.iter().map(|node| (name(workload), *node)));
     }
 
-    /// The messages of one node do something.
-    pub fn act<T>(&mut self, i: usize, act: impl FnOnce(&mut Messages, &mut Context, &View<'_>) -> T) -> T {
-        let (sight, Member { messages, ctx, .. }) = (Sight(&self.world, i), &mut self.members[i]);
+    /// Calls `act` with the messaging state of node `i`.
+    pub fn with_node<T>(
+        &mut self,
+        i: usize,
+        act: impl FnOnce(&mut Messages, &mut Context, &View<'_>) -> T,
+    ) -> T {
+        let (perspective, Member { messages, ctx, .. }) =
+            (NodePerspective(&self.world, i), &mut self.members[i]);
         let view = View {
             is_scheduled: self.world.satellites.contains(&i),
             is_settled: !self.world.is_unsettled,
             is_drained: self.world.drained.contains(&i),
-            others: &sight,
+            queries: &perspective,
         };
         act(messages, ctx, &view)
     }
@@ -217,54 +232,55 @@ impl Bench {
     pub fn publish(&mut self, i: usize, publication: &Publication) -> CommandId {
         self.commands += 1;
         let id = CommandId(self.commands);
-        self.act(i, |messages, ctx, view| messages.publish(ctx, view, id, publication));
+        self.with_node(i, |messages, ctx, view| messages.publish(ctx, view, id, publication));
         id
     }
 
-    /// The shop publishes so many bytes at its node, and all that follows at once happens.
-    pub fn order(&mut self, topic: &str, body: &[u8]) {
+    /// Publishes a message from `shop` on node 0, and runs until all nodes are idle.
+    pub fn publish_order(&mut self, topic: &str, body: &[u8]) {
         self.publish(0, &Publication::new(name("shop"), topic, body.to_vec()));
         self.settle();
     }
 
-    /// All that is to be sent and written is, until nothing is left.
+    /// Processes all pending sends and writes until every node is idle.
     pub fn settle(&mut self) {
-        while (0..self.members.len()).any(|i| self.step(i)) || self.arrive() {}
+        while (0..self.members.len()).any(|i| self.step(i)) || self.deliver_next() {}
     }
 
-    /// The next letter arrives, unless its link is gone.
-    fn arrive(&mut self) -> bool {
-        if self.flying.is_empty() {
+    /// Delivers the next message in transit, or drops it if its link is down. Returns `false` if there is
+    /// none.
+    fn deliver_next(&mut self) -> bool {
+        if self.in_flight.is_empty() {
             return false;
         }
-        let at = self.dice.as_mut().map_or(0, |dice| {
-            *dice = dice.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-            (*dice >> 33) as usize % self.flying.len()
+        let at = self.reorder_seed.as_mut().map_or(0, |seed| {
+            *seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+            (*seed >> 33) as usize % self.in_flight.len()
         });
-        let (from, to, message) = self.flying.remove(at);
-        let is_lost = self.loses_answers && matches!(message, CustodyMessage::Answer(_));
-        if self.old == Some(to) {
-            self.unread.push(message);
+        let (from, to, message) = self.in_flight.remove(at);
+        let is_lost = self.drops_responses && matches!(message, CustodyMessage::Answer(_));
+        if self.legacy_node == Some(to) {
+            self.ignored.push(message);
         } else if self.world.are_linked(from, to) && !is_lost {
             let from = self.world.ids[from];
-            self.act(to, |messages, ctx, view| messages.handle_message(ctx, view, from, message));
+            self.with_node(to, |messages, ctx, view| messages.handle_message(ctx, view, from, message));
         }
         true
     }
 
-    /// What one node does before it waits for the next input.
+    /// Performs one pending action of node `i`. Returns `false` if the node is idle.
     fn step(&mut self, i: usize) -> bool {
-        self.act(i, Messages::advance);
+        self.with_node(i, Messages::advance);
         let Member { messages, ctx, .. } = &mut self.members[i];
         if ctx.has_writes() {
             let batch = ctx.commit();
             messages.on_commit(batch);
         }
-        if !self.members[i].is_stalled && self.write(i) {
+        if !self.members[i].is_stalled && self.persist_next(i) {
             return true;
         }
         if let Some(output) = self.members[i].messages.poll_output() {
-            self.carry_out(i, output);
+            self.handle_output(i, output);
             return true;
         }
         let Some(output) = self.members[i].ctx.poll_output() else { return false };
@@ -273,7 +289,7 @@ impl Bench {
             Output::Persist { batch, writes } => member.pending.push_back((batch, writes)),
             Output::Letter { to, bytes } => {
                 if let Ok(Letter::Custody(message)) = Letter::decode(&bytes) {
-                    self.flying.push((i, self.world.number(to), message));
+                    self.in_flight.push((i, self.world.index_of(to), message));
                 }
             }
             Output::Notify(event) => member.events.push(format!("{:?}: {}", event.kind, event.text)),
@@ -282,22 +298,22 @@ impl Bench {
         true
     }
 
-    fn carry_out(&mut self, i: usize, output: MessageOutput) {
+    fn handle_output(&mut self, i: usize, output: MessageOutput) {
         let member = &mut self.members[i];
         match output {
             MessageOutput::Published { id, result } => member.published.push((id, result)),
             MessageOutput::Deliver(delivery) => {
-                let (id, answer) = (delivery.id, member.answer.clone());
-                member.got.push(*delivery);
-                if let Some(outcome) = answer {
+                let (id, response) = (delivery.id, member.delivery_result.clone());
+                member.deliveries.push(*delivery);
+                if let Some(outcome) = response {
                     member.messages.on_delivered(&mut member.ctx, id, outcome);
                 }
             }
         }
     }
 
-    /// The oldest batch becomes durable.
-    fn write(&mut self, i: usize) -> bool {
+    /// Persists the oldest pending batch of node `i`. Returns `false` if there is none.
+    fn persist_next(&mut self, i: usize) -> bool {
         let Member { messages, ctx, disk, pending, .. } = &mut self.members[i];
         let Some((batch, writes)) = pending.pop_front() else { return false };
         for write in writes {
@@ -308,17 +324,18 @@ impl Bench {
             }
         }
         messages.on_persisted(ctx, batch);
-        for (to, letter) in ctx.committed(batch).unwrap_or_default() {
-            ctx.send(to, letter);
+        for (to, message) in ctx.take_committed_messages(batch).unwrap_or_default() {
+            ctx.send(to, message);
         }
         true
     }
 
-    /// Time passes for all.
-    pub fn pass(&mut self, time: Duration) {
+    /// Advances time on all nodes.
+    pub fn run_for(&mut self, time: Duration) {
         let end = self.members[0].ctx.now.mono + time;
         while self.members[0].ctx.now.mono < end {
-            let due = self.members.iter().filter_map(|member| member.messages.due()).min().unwrap_or(end);
+            let due =
+                self.members.iter().filter_map(|member| member.messages.next_timeout()).min().unwrap_or(end);
             let now = self.members[0].ctx.now.mono;
             let next = due.max(now + Duration::from_millis(1)).min(end);
             for member in &mut self.members {
@@ -329,9 +346,9 @@ impl Bench {
         }
     }
 
-    /// The link between two nodes goes, and both notice.
-    pub fn cut(&mut self, a: usize, b: usize) {
-        self.world.cut.insert((a.min(b), a.max(b)));
+    /// Takes down the link between two nodes and notifies both.
+    pub fn disconnect(&mut self, a: usize, b: usize) {
+        self.world.cut_links.insert((a.min(b), a.max(b)));
         for (i, other) in [(a, b), (b, a)] {
             let other = self.world.ids[other];
             let Member { messages, ctx, .. } = &mut self.members[i];
@@ -339,23 +356,23 @@ impl Bench {
         }
     }
 
-    pub fn mend(&mut self, a: usize, b: usize) {
-        self.world.cut.remove(&(a.min(b), a.max(b)));
+    pub fn reconnect(&mut self, a: usize, b: usize) {
+        self.world.cut_links.remove(&(a.min(b), a.max(b)));
         for (i, other) in [(a, b), (b, a)] {
             let other = self.world.ids[other];
             self.members[i].messages.on_link_up(other);
         }
     }
 
-    /// A node is killed and starts again with what its disk holds.
+    /// Kills a node and restarts it from its persisted entries.
     pub fn restart(&mut self, i: usize) {
         let now = self.members[i].ctx.now;
         let member = &mut self.members[i];
         let before = std::mem::replace(&mut member.ctx, self.papers.context(i as u8 + 1));
-        // Each life draws other tickets.
+        // Keep the RNG, so that each incarnation generates different tickets.
         member.ctx.rng = before.rng;
         member.ctx.now = now;
-        member.ctx.began = Mono(0);
+        member.ctx.started_at = Mono(0);
         member.pending.clear();
         member.messages = Messages::default();
         let read = |bytes: &Vec<u8>| wire::decode_open("an entry", bytes, 2 * limit::LETTER_BYTES_MAX).ok();
@@ -366,7 +383,7 @@ impl Bench {
         let entries = entries.collect();
         member.messages.restore(&mut member.ctx, entries);
         let me = member.ctx.me;
-        self.flying.retain(|(from, to, _)| *from != i && *to != i);
+        self.in_flight.retain(|(from, to, _)| *from != i && *to != i);
         for other in (0..self.members.len()).filter(|other| *other != i) {
             let Member { messages, ctx, .. } = &mut self.members[other];
             messages.on_link_down(ctx, me);
@@ -374,17 +391,17 @@ impl Bench {
         }
     }
 
-    /// What the instances on a node got, as texts.
-    pub fn got(&self, i: usize) -> Vec<String> {
+    /// Returns the bodies of the messages delivered on node `i`, as strings.
+    pub fn received(&self, i: usize) -> Vec<String> {
         self.members[i]
-            .got
+            .deliveries
             .iter()
             .map(|delivery| String::from_utf8_lossy(&delivery.body).into_owned())
             .collect()
     }
 
-    /// Messages that wait anywhere.
-    pub fn waiting(&self) -> usize {
+    /// Returns the number of non-empty message queues across all nodes.
+    pub fn queue_count(&self) -> usize {
         self.members.iter().map(|member| member.messages.queues(member.ctx.now.mono).len()).sum()
     }
 

@@ -1,30 +1,30 @@
-//! What the holder of a slot of exclusive work and the keepers of its data say to one another.
+//! Messages between the holder of a slot of exclusive work and the voters that store its data.
 
 use crate::exclusive::Change;
 use minicbor::bytes::ByteVec;
 use minicbor::{Decode, Encode};
 use orbweave_model::WorkloadName;
 
-/// When something was written: the ballot of the holder, its opening of the vault (each has a
-/// higher number), and how often it had written since.
+/// The version of a slot store: the holder's ballot, the session number (which increases each time the holder
+/// opens the store), and the number of writes in that session.
 pub type Version = (u64, u64, u64);
 
-/// All data of one slot, at one moment. A later one has the higher version.
+/// A snapshot of a slot store. A later snapshot has a higher version.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Encode, Decode)]
 #[cbor(map)]
 pub struct Copy {
-    /// Of the last write.
+    /// Version of the last write.
     #[n(0)]
     pub version: Version,
-    /// Keys and values, in their order.
+    /// The keys and values, sorted by key.
     #[n(1)]
     pub entries: Vec<(String, ByteVec)>,
 }
 
-/// A change of some keys: none for what is deleted.
+/// A set of writes: each key with its new value, or `None` to delete it.
 pub type Changes = Vec<(String, Option<ByteVec>)>;
 
-/// A letter about the data of a slot: the workload, the slot, and what.
+/// A message about the slot store of one slot.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(array)]
 pub struct VaultMessage {
@@ -34,48 +34,49 @@ pub struct VaultMessage {
     /// The slot.
     #[n(1)]
     pub slot: u32,
-    /// The ballot under which the holder has the slot.
+    /// The ballot of the holder's lease on the slot.
     #[n(2)]
     pub ballot: u64,
-    /// The number of its opening of the vault.
+    /// The session number, which increases each time the holder opens the store.
     #[n(3)]
     pub opening: u64,
-    /// What is said.
+    /// The request or response.
     #[n(4)]
     pub words: Words,
-    /// Of what a keeper says: the change of voters by which it came to lend the slot.
+    /// In a message from a voter, the change that created its voter set.
     #[n(5)]
     pub change: Option<Change>,
 }
 
-/// What is said of the data of a slot.
+/// A request or response of the slot store protocol.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum Words {
-    /// To a keeper: say what is there.
+    /// Requests a voter's snapshot of the store.
     #[n(0)]
     Open,
-    /// This is there.
+    /// Response to `Open`: the voter's snapshot.
     #[n(1)]
     Opened(#[n(0)] Copy),
-    /// To a keeper: this is all there is, from now on.
+    /// Requests that a voter replace its whole copy with this snapshot.
     #[n(2)]
     Replace(#[n(0)] Copy),
-    /// To a keeper: change this, by the write of this number.
+    /// Requests that a voter apply these changes, as the write with the given number.
     #[n(3)]
     Change(#[n(0)] u64, #[n(1)] Changes),
-    /// All up to this write is durable with it.
+    /// The voter has persisted all writes up to the given number.
     #[n(4)]
     Durable(#[n(0)] u64),
-    /// It lacks what went before.
+    /// The voter is missing earlier writes.
     #[n(5)]
     Behind,
-    /// It lent the slot to another node since, or under another ballot.
+    /// The voter has since granted the lease to another node, or under another ballot.
     #[n(6)]
     Fenced,
-    /// One of the next voters, to one that has sealed what it lent: say what is there.
+    /// Requests the final snapshot from a voter that has sealed (stopped granting leases). Sent by a member
+    /// of the next voter set.
     #[n(7)]
     Inherit,
-    /// This is there, and stays.
+    /// Response to `Inherit`: the voter's final snapshot.
     #[n(8)]
     Inherited(#[n(0)] Copy),
 }

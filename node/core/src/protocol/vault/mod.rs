@@ -1,4 +1,5 @@
-//! What is asked of the data of exclusive work, and what its keepers write down.
+//! The slot store, which holds the data of a replica of exclusive work: its operations, and the entries that
+//! its voters persist.
 
 pub mod message;
 
@@ -7,46 +8,47 @@ use minicbor::bytes::ByteVec;
 use minicbor::{Decode, Encode};
 use orbweave_model::WorkloadName;
 
-/// Bytes of one vault, keys and values together: it fits a letter.
+/// Maximum total size of the keys and values in a slot store, in bytes. The whole store must fit in one
+/// message between nodes.
 pub const VAULT_BYTES_MAX: usize = 512 * 1024;
-/// Keys of one vault.
+/// Maximum number of keys in a slot store.
 pub const KEYS_MAX: usize = 4_096;
-/// One key.
+/// Maximum size of a key, in bytes.
 pub const KEY_BYTES_MAX: usize = 256;
 
-/// What an instance asks of its vault.
+/// An operation that an instance performs on its slot store.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Operation {
-    /// The values of some keys.
+    /// Reads the values of the given keys.
     Get(Vec<String>),
-    /// Sets some keys, or deletes them.
+    /// Sets or deletes the given keys.
     Set(Vec<(String, Option<Vec<u8>>)>),
-    /// Adds to a number, which is 0 where there is none.
+    /// Adds to the integer under a key. A missing value counts as 0.
     Add(String, u64),
-    /// All keys.
+    /// Lists all keys.
     Keys,
 }
 
-/// What came of it.
+/// The result of an [`Operation`] on a slot store.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Outcome {
-    /// The values, in the order in which they were asked for.
+    /// The values, in the order of the requested keys.
     Values(Vec<Option<Vec<u8>>>),
-    /// It is done, durably.
+    /// The write is complete and durable.
     Done,
-    /// The number after the addition.
+    /// The value after the addition.
     Number(u64),
-    /// The keys, in order.
+    /// All keys, in sorted order.
     Keys(Vec<String>),
 }
 
-/// What a keeper writes down, one entry each.
+/// An entry that a voter persists for a slot store.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum VaultEntry {
-    /// The version of a vault.
+    /// The version of the store of a workload's slot.
     #[n(0)]
     Head(#[n(0)] WorkloadName, #[n(1)] u32, #[n(2)] Version),
-    /// One key and its value.
+    /// A key and its value in the store of a workload's slot.
     #[n(1)]
     Value(#[n(0)] WorkloadName, #[n(1)] u32, #[n(2)] String, #[n(3)] ByteVec),
 }

@@ -1,6 +1,6 @@
 //! Metrics of replicated data.
 
-use super::{Labels, Out, WORKLOADS_MAX};
+use super::{Labels, MetricWriter, WORKLOADS_MAX};
 use orbweave_api::voters::{GroupView, Health, UsageView};
 use std::cmp::Reverse;
 use std::fmt;
@@ -9,7 +9,7 @@ fn labels(group: &GroupView) -> Labels {
     vec![("namespace", group.namespace.to_string()), ("workload", group.name.clone())]
 }
 
-pub fn write(groups: &[GroupView], out: &mut Out<'_>) -> fmt::Result {
+pub fn write(groups: &[GroupView], out: &mut MetricWriter<'_>) -> fmt::Result {
     let count = |health: Health| {
         let groups = groups.iter().filter(|group| group.health == health);
         (vec![("health", health.to_string())], groups.count() as f64)
@@ -29,7 +29,7 @@ pub fn write(groups: &[GroupView], out: &mut Out<'_>) -> fmt::Result {
         out.gauge(name, help, groups.iter().filter_map(|group| Some((labels(group), value(group)?))))
     };
     per_group("orbweave_store_copies", "Voters that are alive and have all data", |g| Some(g.copies as f64))?;
-    per_group("orbweave_store_copies_wanted", "Copies to aim for", |g| Some(g.wanted as f64))?;
+    per_group("orbweave_store_copies_wanted", "Target number of copies", |g| Some(g.wanted as f64))?;
     per_group("orbweave_store_quorum", "Whether a quorum of the voters is ready", |g| {
         Some(f64::from(u8::from(g.health != Health::Unavailable)))
     })?;

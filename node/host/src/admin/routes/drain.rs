@@ -1,4 +1,5 @@
-//! Collects what stopping a node would put at risk: from this node's state, the drained node and its fellow voters.
+//! Determines what stopping a node would put at risk, using this node's state and reports from the drained
+//! node and its fellow voters.
 
 mod assess;
 
@@ -31,15 +32,15 @@ use std::io::{self, ErrorKind};
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// The longest [`StopReport`].
+/// Maximum encoded size of a [`StopReport`].
 pub const REPORT_BYTES_MAX: usize = 128 * 1024;
-/// The drained node first counts the copies of its secrets, which takes up to 2 s.
+/// Timeout of a drain query. The drained node first counts the copies of its secrets, which takes up to 2 s.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
-/// Components that a report lists.
+/// Maximum number of components in a report.
 const COMPONENTS_MAX: usize = 1_024;
-/// Jobs, and secrets, that a report names.
+/// Maximum number of jobs, and of secrets, that a report names.
 const NAMES_MAX: usize = 64;
-/// Other nodes that must confirm the drain record.
+/// Maximum number of other nodes that must confirm the drain record.
 const WITNESSES_MAX: usize = 32;
 
 /// The sources of the facts about a drain.
@@ -51,9 +52,9 @@ pub struct DrainQueries {
     pub zones: ZoneQueries,
 }
 
-pub fn reading() -> Router<DrainQueries> {
+pub fn read_routes() -> Router<DrainQueries> {
     Router::new()
-        .route("/v1/nodes/everywhere", get(everywhere))
+        .route("/v1/nodes/everywhere", get(nodes_of_all_zones))
         .route("/v1/nodes/{id}/cordon", get(cordon_of))
         .route("/v1/nodes/{id}/needed-by", get(needed_by))
         .route("/v1/nodes/{id}/drain", get(drain))
@@ -64,37 +65,40 @@ pub fn reading() -> Router<DrainQueries> {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
 pub struct StopReport {
-    /// Of the newest cordon record that it has for the drained node.
+    /// The generation of the reporting node's newest cordon record for the drained node.
     #[n(0)]
     generation: u64,
     #[n(1)]
     replicas: u32,
     #[n(2)]
     messages: u64,
-    /// Those of the messages that no other node can take over.
+    /// Number of queued messages that no other node can take over.
     #[n(3)]
     stranded_messages: u64,
-    /// Unfinished jobs whose other coordinators are no majority.
+    /// Unfinished jobs whose other coordinators do not form a majority.
     #[n(4)]
     running_jobs: Vec<WorkloadName>,
-    /// Finished jobs of which the same is true.
+    /// Finished jobs whose other coordinators do not form a majority.
     #[n(5)]
     finished_jobs: Vec<WorkloadName>,
-    /// Its secrets that lack copies elsewhere: the name, the other copies, and whether waiting helps.
+    /// The drained node's secrets that lack copies elsewhere: the name, the number of other copies, and
+    /// whether waiting helps.
     #[n(6)]
     secrets: Vec<(String, u32, bool)>,
-    /// The components of workloads that it stores.
+    /// The workload components that the reporting node stores.
     #[n(7)]
     components: Vec<Hash>,
-    /// Some of the live members of its zone. One that has just joined may be unknown to the querying node.
+    /// Some of the live members of the reporting node's zone. A member that has just joined may be unknown to
+    /// the querying node.
     #[n(8)]
     alive: Option<Vec<NodeId>>,
-    /// The workloads whose data needs it, in its own view. The querying node's may be out of date.
+    /// The workloads whose data needs the drained node, in that node's own view. The querying node's view may
+    /// be out of date.
     #[n(9)]
     needed_by: Option<Vec<WorkloadName>>,
 }
 
-/// This node's report on the drain of `drained`.
+/// Builds this node's report on the drain of `drained`.
 pub async fn report(handle: &DrainQueries, drained: NodeId) -> Option<StopReport> {
     let (mut report, jobs, alive) = handle
         .actor
@@ -133,14 +137,14 @@ pub async fn report(handle: &DrainQueries, drained: NodeId) -> Option<StopReport
     Some(report)
 }
 
-/// Those with the fewest other copies come first.
+/// Returns the secrets that stopping `drained` puts at risk, those with the fewest other copies first.
 async fn secrets_at_risk(handle: &DrainQueries, drained: NodeId) -> Vec<(String, u32, bool)> {
     let mut risks = secrets::at_risk(&handle.secrets, drained).await;
     risks.sort_by_key(|risk| (risk.other_copies, !risk.waiting_helps));
     risks.into_iter().take(NAMES_MAX).map(|risk| (risk.name, risk.other_copies, risk.waiting_helps)).collect()
 }
 
-/// The job's name and whether it is finished, if its other live coordinators are no majority.
+/// Returns the job's name and whether it is finished, if its other live coordinators do not form a majority.
 fn depends_on_this_node(
     handle: &DrainQueries,
     job: &JobReport,
@@ -153,11 +157,11 @@ fn depends_on_this_node(
     (others.count() < spec.majority()).then_some((ticket.id().key.parse().ok()?, is_finished))
 }
 
-/// The nodes of this zone, and those of other zones as they were last reported.
+/// Returns the nodes of this zone, and those of other zones as they were last reported.
 async fn all_nodes(handle: &DrainQueries) -> Vec<NodeView> {
     let mut nodes = handle.actor.ask(view::nodes).await.unwrap_or_default();
     let zones = handle.actor.ask(view::zones::zones).await.unwrap_or_default();
-    for content in zones::known(&handle.zones) {
+    for content in zones::cached_zones(&handle.zones) {
         let is_lost = zones.iter().any(|zone| zone.name == content.zone && zone.state == ZoneState::Lost);
         let state = |node: &NodeView| if is_lost { NodeState::Down } else { node.state };
         nodes.extend(content.nodes.into_iter().map(|node| NodeView { state: state(&node), ..node }));
@@ -165,8 +169,8 @@ async fn all_nodes(handle: &DrainQueries) -> Vec<NodeView> {
     nodes
 }
 
-async fn everywhere(State(handle): State<DrainQueries>) -> Json<Vec<NodeView>> {
-    zones::ask(&handle.zones).await;
+async fn nodes_of_all_zones(State(handle): State<DrainQueries>) -> Json<Vec<NodeView>> {
+    zones::refresh(&handle.zones).await;
     Json(all_nodes(&handle).await)
 }
 
@@ -174,7 +178,7 @@ fn node_id(text: &str) -> Result<NodeId, ApiError> {
     text.parse::<NodeId>().map_err(|error| ApiError::bad_request(error.to_string()))
 }
 
-fn stopping() -> ApiError {
+fn node_stopping_error() -> ApiError {
     ApiError::unavailable("the node is stopping")
 }
 
@@ -197,10 +201,11 @@ async fn cordon_of(
             keeps_data: node.keeps_data(id),
         }
     };
-    handle.actor.ask(view).await.map(Json).ok_or_else(stopping)
+    handle.actor.ask(view).await.map(Json).ok_or_else(node_stopping_error)
 }
 
-/// The workloads whose data depends on a node. A previous voter is needed until its successors have the data.
+/// Returns the workloads whose data depends on a node. A previous voter is needed until its successors have
+/// the data.
 async fn needed_by(
     State(handle): State<DrainQueries>,
     Path(id): Path<String>,
@@ -208,7 +213,7 @@ async fn needed_by(
     let id = node_id(&id)?;
     let workloads =
         move |node: &Node| node.risks_of_stopping(id).into_iter().map(|risk| risk.workload).collect();
-    handle.actor.ask(workloads).await.map(Json).ok_or_else(stopping)
+    handle.actor.ask(workloads).await.map(Json).ok_or_else(node_stopping_error)
 }
 
 async fn drain(
@@ -221,16 +226,16 @@ async fn drain(
         nodes.iter().any(|node| node.id == id && matches!(node.state, NodeState::Down | NodeState::Left));
     let own = if is_gone { Reply::Gone } else { query(&handle, id, id).await };
     let (mut facts, witnesses) =
-        handle.actor.ask(move |node| local_facts(node, id, own)).await.ok_or_else(stopping)?;
+        handle.actor.ask(move |node| local_facts(node, id, own)).await.ok_or_else(node_stopping_error)?;
     let is_open =
         |node: &NodeView| node.state == NodeState::Alive && node.service == Service::Open && !node.scheduled;
     let alive: Vec<NodeId> =
         nodes.iter().filter(|node| node.state == NodeState::Alive).map(|node| node.id).collect();
     facts.open_nodes = nodes.into_iter().filter(is_open).map(|node| (node.id, node.zone)).collect();
-    facts.secrets = match &facts.own {
+    facts.secrets = match &facts.drained_reply {
         // Another node's census may miss the drained node.
         Reply::Report(report) => report.secrets.clone(),
-        Reply::TooOld | Reply::Gone | Reply::Silent => secrets_at_risk(&handle, id).await,
+        Reply::TooOld | Reply::Gone | Reply::Unresponsive => secrets_at_risk(&handle, id).await,
     };
     let view = facts.assess();
     if !view.blockers.is_empty() {
@@ -242,14 +247,14 @@ async fn drain(
     let (replies, stores) = tokio::join!(replies, join_all(stores));
     let sees_more = |reply: &Reply| match reply {
         Reply::Report(report) => report.alive.iter().flatten().any(|node| !alive.contains(node)),
-        Reply::TooOld | Reply::Gone | Reply::Silent => false,
+        Reply::TooOld | Reply::Gone | Reply::Unresponsive => false,
     };
-    facts.misses_nodes = replies.iter().chain(&stores).chain([&facts.own]).any(sees_more);
+    facts.misses_nodes = replies.iter().chain(&stores).chain([&facts.drained_reply]).any(sees_more);
     // If a node could not be queried, it may have any component.
     if facts.open_nodes.len() <= WITNESSES_MAX {
         let lists = stores.into_iter().map(|reply| match reply {
             Reply::Report(report) => Some(report.components),
-            Reply::TooOld | Reply::Gone | Reply::Silent => None,
+            Reply::TooOld | Reply::Gone | Reply::Unresponsive => None,
         });
         facts.components_elsewhere = lists.collect::<Option<Vec<_>>>().map(|lists| lists.concat());
     }
@@ -257,7 +262,7 @@ async fn drain(
     Ok(Json(facts.assess()))
 }
 
-/// The facts that need no query, and the nodes that must confirm the drain record.
+/// Returns the facts that need no query, and the nodes that must confirm the drain record.
 fn local_facts(node: &Node, id: NodeId, own: Reply) -> (Facts, Vec<(NodeId, String)>) {
     let risks = node.risks_of_stopping(id);
     let mut groups = node.voter_groups();
@@ -287,7 +292,7 @@ fn local_facts(node: &Node, id: NodeId, own: Reply) -> (Facts, Vec<(NodeId, Stri
         components_elsewhere: None,
         open_nodes: Vec::new(),
         misses_nodes: false,
-        own,
+        drained_reply: own,
         witnesses: Vec::new(),
     };
     (facts, witnesses.map(|witness| (witness, node.name(witness))).collect())
@@ -295,21 +300,24 @@ fn local_facts(node: &Node, id: NodeId, own: Reply) -> (Facts, Vec<(NodeId, Stri
 
 async fn query(handle: &DrainQueries, node: NodeId, drained: NodeId) -> Reply {
     if node == handle.actor.id() {
-        return report(handle, drained).await.map_or(Reply::Silent, Reply::Report);
+        return report(handle, drained).await.map_or(Reply::Unresponsive, Reply::Report);
     }
-    match timeout(QUERY_TIMEOUT, ask_drain(&handle.net, node, drained)).await {
+    match timeout(QUERY_TIMEOUT, query_drain(&handle.net, node, drained)).await {
         Ok(Ok(report)) => Reply::Report(report),
         // An older version responds with an abort marker, which is not a valid head.
         Ok(Err(error)) if error.kind() == ErrorKind::InvalidData => Reply::TooOld,
-        Ok(Err(_)) | Err(_) => Reply::Silent,
+        Ok(Err(_)) | Err(_) => Reply::Unresponsive,
     }
 }
 
 /// Queries a node for its report on the drain of `drained`.
-async fn ask_drain(net: &Net, node: NodeId, drained: NodeId) -> io::Result<StopReport> {
+async fn query_drain(net: &Net, node: NodeId, drained: NodeId) -> io::Result<StopReport> {
     let workload = "all".parse().map_err(io::Error::other)?;
-    let mut recv =
-        query::open(net, node, &query::Request { what: 11, workload, follow: false, node: Some(drained) })
-            .await?;
+    let mut recv = query::send_request(
+        net,
+        node,
+        &query::Request { kind: 11, workload, follow: false, node: Some(drained) },
+    )
+    .await?;
     frame::read_sole_head("a node's report on a drain", &mut recv, REPORT_BYTES_MAX).await
 }

@@ -23,14 +23,14 @@ use store_data::StoreAccess;
 /// Builds the routes.
 pub fn of(drain: &DrainQueries, providers: &ProviderQueries, stores: &Driver, clock: &MeshClock) -> Routes {
     let actor = &drain.actor;
-    let reading = voters::reading()
+    let reading = voters::read_routes()
         .route("/v1/stopped", get(stopped))
         .with_state(actor.clone())
-        .merge(drain::reading().with_state(drain.clone()))
-        .merge(trust::reading(actor.clone(), clock.clone(), drain.secrets.clone()))
+        .merge(drain::read_routes().with_state(drain.clone()))
+        .merge(trust::read_routes(actor.clone(), clock.clone(), drain.secrets.clone()))
         .route("/v1/workloads/{name}/outages", get(failing_providers).with_state(providers.clone()));
     let access = StoreAccess { actor: actor.clone(), stores: stores.clone() };
-    Routes { reading, changing: store_data::changing().with_state(access) }
+    Routes { read_only: reading, full_access: store_data::write_routes().with_state(access) }
 }
 
 async fn failing_providers(
@@ -38,8 +38,10 @@ async fn failing_providers(
     Path(name): Path<String>,
 ) -> Result<Json<Vec<OutageView>>, ApiError> {
     let name = name.parse::<WorkloadName>().map_err(|error| ApiError::bad_request(error.to_string()))?;
-    let (own, others) =
-        tokio::join!(outages::own(&handle, Some(&name)), outages::elsewhere(&handle, Some(&name)));
+    let (own, others) = tokio::join!(
+        outages::local_outages(&handle, Some(&name)),
+        outages::remote_outages(&handle, Some(&name))
+    );
     Ok(Json([own, others].concat()))
 }
 

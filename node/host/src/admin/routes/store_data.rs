@@ -25,10 +25,10 @@ use std::time::Duration;
 use tokio::sync::Mutex;
 
 /// The timeout of one operation on a key-value store.
-const WITHIN: Duration = Duration::from_secs(15);
-/// The same for a listing or a single value.
-const LOOKUP_WITHIN: Duration = Duration::from_secs(5);
-/// The limit of a batch of entries or deletions.
+const OPERATION_TIMEOUT: Duration = Duration::from_secs(15);
+/// The timeout for listing keys or reading a single value.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
+/// Maximum size of a batch of entries or deletions.
 const BATCH_BYTES_MAX: usize = 4 << 20;
 
 /// Looks up stores in the core, and opens them.
@@ -38,7 +38,7 @@ pub struct StoreAccess {
     pub stores: Driver,
 }
 
-pub fn changing() -> Router<StoreAccess> {
+pub fn write_routes() -> Router<StoreAccess> {
     let limit = DefaultBodyLimit::max(BATCH_BYTES_MAX);
     Router::new()
         .route("/v1/store-data/{workload}", get(list))
@@ -49,21 +49,22 @@ pub fn changing() -> Router<StoreAccess> {
         .route("/v1/store-data/{workload}/deletions", post(delete).layer(limit))
 }
 
-fn failed(error: StoreError) -> ApiError {
+fn to_api_error(error: StoreError) -> ApiError {
     match error {
         StoreError::NotApplied(why) | StoreError::Indeterminate(why) => ApiError::unavailable(why),
         StoreError::Refused(why) => ApiError::refused(why),
     }
 }
 
-/// The core's text for a missing quorum is written for writes.
-fn read_failed(error: StoreError) -> ApiError {
-    let mut error = failed(error);
+/// Converts the error of a read. Removes the sentence about writes from the core's message for a missing
+/// quorum.
+fn to_read_error(error: StoreError) -> ApiError {
+    let mut error = to_api_error(error);
     error.error.truncate(error.error.trim_end_matches(". Nothing was written").len());
     error
 }
 
-/// The stores that the manifest names, and those that still hold data.
+/// Returns the stores that the workload's manifest names, and those that still hold data.
 fn stores_of(node: &Node, workload: &WorkloadName) -> Result<Vec<StoreInfo>, ApiError> {
     let name = SharedName::display_owner(workload);
     let refused = |why: &str| ApiError::refused(format!("{name} {why}"));
@@ -143,14 +144,14 @@ struct Selection {
     after: Option<String>,
 }
 
-enum Opened {
+enum OpenedStore {
     Store(SharedStore),
     Container(MeshContainer),
 }
 
-/// The store of a request, which exists.
+/// The existing store or container that a request addresses.
 struct Target {
-    opened: Opened,
+    opened: OpenedStore,
     key: Option<String>,
     after: Option<String>,
 }
@@ -172,8 +173,8 @@ impl FromRequestParts<StoreAccess> for Target {
             );
         }
         let opened = match container {
-            true => Opened::Container(MeshContainer::new(&handle.stores, workload, store)),
-            false => Opened::Store(SharedStore::new(&handle.stores, workload, store)),
+            true => OpenedStore::Container(MeshContainer::new(&handle.stores, workload, store)),
+            false => OpenedStore::Store(SharedStore::new(&handle.stores, workload, store)),
         };
         Ok(Self { opened, key, after })
     }
@@ -186,8 +187,8 @@ impl Target {
 
     fn store(&self) -> Result<&SharedStore, ApiError> {
         match &self.opened {
-            Opened::Store(store) => Ok(store),
-            Opened::Container(_) => Err(ApiError::bad_request("a container has objects, not entries")),
+            OpenedStore::Store(store) => Ok(store),
+            OpenedStore::Container(_) => Err(ApiError::bad_request("a container has objects, not entries")),
         }
     }
 }
@@ -198,12 +199,12 @@ async fn list(Owner(_, stores): Owner) -> Json<Vec<StoreInfo>> {
 
 async fn keys(Target { opened, after, .. }: Target) -> Result<Json<KeyPage>, ApiError> {
     let (keys, next) = match opened {
-        Opened::Store(store) => {
-            let (keys, next) = store.list(after, LOOKUP_WITHIN).await.map_err(read_failed)?;
+        OpenedStore::Store(store) => {
+            let (keys, next) = store.list(after, LOOKUP_TIMEOUT).await.map_err(to_read_error)?;
             (keys.into_iter().map(|key| KeyInfo { key, bytes: None }).collect(), next)
         }
-        Opened::Container(container) => {
-            let (sizes, next) = container.sizes(after).await.map_err(read_failed)?;
+        OpenedStore::Container(container) => {
+            let (sizes, next) = container.list_sizes(after).await.map_err(to_read_error)?;
             (sizes.into_iter().map(|(key, size)| KeyInfo { key, bytes: Some(size) }).collect(), next)
         }
     };
@@ -213,11 +214,15 @@ async fn keys(Target { opened, after, .. }: Target) -> Result<Json<KeyPage>, Api
 async fn value(target: Target) -> Result<Body, ApiError> {
     let key = target.key()?;
     let body = match target.opened {
-        Opened::Store(store) => {
-            store.values(vec![key], LOOKUP_WITHIN).await.map_err(read_failed)?.pop().flatten().map(Body::from)
-        }
-        Opened::Container(container) => {
-            let object = container.read(key, 0..u64::MAX).await.map_err(read_failed)?;
+        OpenedStore::Store(store) => store
+            .get_values(vec![key], LOOKUP_TIMEOUT)
+            .await
+            .map_err(to_read_error)?
+            .pop()
+            .flatten()
+            .map(Body::from),
+        OpenedStore::Container(container) => {
+            let object = container.read(key, 0..u64::MAX).await.map_err(to_read_error)?;
             // A failed download aborts the response, which the client detects.
             object.map(|object| Body::from_stream(object.chunks))
         }
@@ -226,19 +231,24 @@ async fn value(target: Target) -> Result<Body, ApiError> {
 }
 
 async fn entries(target: Target) -> Result<Vec<u8>, ApiError> {
-    Ok(target.store()?.page(target.after.clone(), WITHIN).await.map_err(read_failed)?.to_bytes())
+    Ok(target
+        .store()?
+        .read_page(target.after.clone(), OPERATION_TIMEOUT)
+        .await
+        .map_err(to_read_error)?
+        .to_bytes())
 }
 
 async fn write_entries(target: Target, body: Result<Bytes, BytesRejection>) -> Result<(), ApiError> {
     let body = body.map_err(|e| ApiError::bad_request(e.body_text()))?;
     let page = Page::from_bytes(&body).map_err(|e| ApiError::bad_request(format!("invalid entries: {e}")))?;
     let changes = page.into_entries().map(|(key, value)| (key, Some(value))).collect();
-    target.store()?.write(changes, WITHIN).await.map_err(failed)
+    target.store()?.write(changes, OPERATION_TIMEOUT).await.map_err(to_api_error)
 }
 
 async fn write_object(target: Target, body: Body) -> Result<(), ApiError> {
     let key = target.key()?;
-    let Opened::Container(container) = target.opened else {
+    let OpenedStore::Container(container) = target.opened else {
         return Err(ApiError::bad_request("a key-value store has entries, not objects"));
     };
     let body = Arc::new(Mutex::new(body.into_data_stream().map_err(|e| e.to_string()).fuse()));
@@ -249,7 +259,7 @@ async fn write_object(target: Target, body: Body) -> Result<(), ApiError> {
     let written = container.write(key, chunks.fuse().boxed()).await;
     // A client that is still sending would see a broken connection instead of the error.
     while let Some(Ok(_)) = body.lock().await.next().await {}
-    written.map_err(failed)
+    written.map_err(to_api_error)
 }
 
 async fn delete(
@@ -258,8 +268,10 @@ async fn delete(
 ) -> Result<Json<()>, ApiError> {
     let Json(keys) = keys.map_err(|e| ApiError::bad_request(e.body_text()))?;
     let deleted = match target.opened {
-        Opened::Store(store) => store.write(keys.into_iter().map(|key| (key, None)).collect(), WITHIN).await,
-        Opened::Container(container) => container.remove(keys).await,
+        OpenedStore::Store(store) => {
+            store.write(keys.into_iter().map(|key| (key, None)).collect(), OPERATION_TIMEOUT).await
+        }
+        OpenedStore::Container(container) => container.remove(keys).await,
     };
-    deleted.map(Json).map_err(failed)
+    deleted.map(Json).map_err(to_api_error)
 }

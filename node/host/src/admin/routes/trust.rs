@@ -1,4 +1,4 @@
-//! The effects of revoking a key, and the copies of secrets.
+//! Admin routes that report the effects of revoking a key, and the copies of secrets.
 
 use crate::clock::MeshClock;
 use crate::inbox::ActorHandle;
@@ -17,17 +17,17 @@ use orbweave_model::{PublicKey, Wall};
 use orbweave_state::record::{Record, RecordKind};
 use orbweave_trust::{Authority, Release, Roles, Strict};
 
-pub fn reading(actor: ActorHandle, clock: MeshClock, secrets: SecretsHandle) -> Router {
+pub fn read_routes(actor: ActorHandle, clock: MeshClock, secrets: SecretsHandle) -> Router {
     Router::new()
-        .route("/v1/keys/{key}", get(key).with_state((actor, clock)))
-        .route("/v1/secrets/copies", get(copies).with_state(secrets))
+        .route("/v1/keys/{key}", get(key_report).with_state((actor, clock)))
+        .route("/v1/secrets/copies", get(secret_copies).with_state(secrets))
 }
 
-async fn copies(State(handle): State<SecretsHandle>) -> Json<Vec<SecretCopies>> {
+async fn secret_copies(State(handle): State<SecretsHandle>) -> Json<Vec<SecretCopies>> {
     Json(secrets::current_copies(&handle).await)
 }
 
-async fn key(
+async fn key_report(
     State((actor, clock)): State<(ActorHandle, MeshClock)>,
     key: Result<Path<String>, PathRejection>,
 ) -> Result<Json<KeyReport>, ApiError> {
@@ -38,34 +38,41 @@ async fn key(
     report.map(Json).ok_or_else(|| ApiError::unavailable("the node is stopping"))
 }
 
-/// A revocation that is planned or done.
+/// A planned or completed revocation of a key.
 struct Revocation<'a> {
     node: &'a Node,
     key: PublicKey,
-    after: Authority,
+    authority_after: Authority,
 }
 
 impl<'a> Revocation<'a> {
     fn new(node: &'a Node, key: PublicKey) -> Self {
-        Self { node, key, after: node.authority().assuming_revoked(key) }
+        Self { node, key, authority_after: node.authority().assuming_revoked(key) }
     }
 
-    /// Whether a key loses a role: it is the revoked one, or a revoked root signed its delegation.
-    fn takes(&self, key: &PublicKey, role: Roles) -> bool {
+    /// Returns whether `key` loses `role`, because it is the revoked key or because a revoked root signed its
+    /// delegation.
+    fn removes_role(&self, key: &PublicKey, role: Roles) -> bool {
         let is_delegate = || {
             let authority = self.node.authority();
             authority.genesis().roots.contains(&self.key) && !authority.is_revoked(key)
         };
-        !self.after.was_entrusted(key, role) && (*key == self.key || is_delegate())
+        !self.authority_after.was_entrusted(key, role) && (*key == self.key || is_delegate())
     }
 
     fn report(&self, now: Wall) -> KeyReport {
         let records = self.node.winning_records().into_iter();
         let mut dependents: Vec<Dependent> = records.filter_map(|record| self.dependent(record)).collect();
         dependents.sort_by_key(|dependent| dependent.kind);
-        let keys =
-            |role| self.after.keys().into_iter().filter(|key| self.after.may(key, role, now)).collect();
-        let certified = self.node.member_certificates().filter(|c| self.takes(&c.issuer, Roles::ADMIT));
+        let keys = |role| {
+            self.authority_after
+                .keys()
+                .into_iter()
+                .filter(|key| self.authority_after.may(key, role, now))
+                .collect()
+        };
+        let certified =
+            self.node.member_certificates().filter(|c| self.removes_role(&c.issuer, Roles::ADMIT));
         let (authority, id) = (self.node.authority(), self.key.to_string());
         let is_revoked = authority.is_revoked(&self.key);
         let is_known = is_revoked
@@ -92,7 +99,7 @@ impl<'a> Revocation<'a> {
             record_key: id.key.clone(),
             signed_ms: record.hlc().wall.0,
             body: if id.kind == RecordKind::WORKLOAD { Vec::new() } else { record.body().to_vec() },
-            as_author: self.takes(&id.author, role),
+            as_author: self.removes_role(&id.author, role),
             as_publisher: false,
             is_stopped: false,
             has_data: false,
@@ -115,11 +122,12 @@ impl<'a> Revocation<'a> {
             _ => None,
         };
         dependent.is_stopped = stopped_by.is_some();
-        let is_stopped_by_key = stopped_by.is_some_and(|key| self.takes(&key, Roles::ALL));
+        let is_stopped_by_key = stopped_by.is_some_and(|key| self.removes_role(&key, Roles::ALL));
         (dependent.as_author || dependent.as_publisher || is_stopped_by_key).then_some(dependent)
     }
 
-    /// Returns the key whose revocation stopped the workload, if any.
+    /// Fills in the workload details of `dependent`, and returns the key whose revocation stopped the
+    /// workload, if any.
     fn describe_workload(&self, dependent: &mut Dependent) -> Option<Option<PublicKey>> {
         let name = dependent.record_key.parse().ok()?;
         let spec = self.node.workload(&name)?.spec;
@@ -131,7 +139,8 @@ impl<'a> Revocation<'a> {
             (true, false) => DependentKind::DeletedWorkload,
         };
         let is_lost = |release: &[u8]| {
-            Release::read(release, &Strict).is_ok_and(|stated| self.takes(&stated.publisher, Roles::PUBLISH))
+            Release::read(release, &Strict)
+                .is_ok_and(|stated| self.removes_role(&stated.publisher, Roles::PUBLISH))
         };
         // After a rollback the previous revision runs.
         let has_failed = self.node.progress(&name).is_some_and(|progress| progress.failed.is_some());

@@ -1,4 +1,4 @@
-//! The voters of stores and exclusive work.
+//! Admin routes that report the voters of stores and exclusive work.
 
 use crate::inbox::ActorHandle;
 use crate::view::groups;
@@ -10,25 +10,26 @@ use orbweave_api::error::ApiError;
 use orbweave_api::voters::GroupView;
 use orbweave_model::uses::SharedName;
 
-pub fn reading() -> Router<ActorHandle> {
-    Router::new().route("/v1/stores", get(all)).route("/v1/stores/{name}", get(one))
+pub fn read_routes() -> Router<ActorHandle> {
+    Router::new().route("/v1/stores", get(list_groups)).route("/v1/stores/{name}", get(get_group))
 }
 
-fn stopping() -> ApiError {
+fn node_stopping_error() -> ApiError {
     ApiError::unavailable("the node is stopping")
 }
 
-async fn all(State(actor): State<ActorHandle>) -> Result<Json<Vec<GroupView>>, ApiError> {
-    actor.ask(groups::all).await.map(Json).ok_or_else(stopping)
+async fn list_groups(State(actor): State<ActorHandle>) -> Result<Json<Vec<GroupView>>, ApiError> {
+    actor.ask(groups::all).await.map(Json).ok_or_else(node_stopping_error)
 }
 
-async fn one(
+async fn get_group(
     State(actor): State<ActorHandle>,
     name: Result<Path<String>, PathRejection>,
 ) -> Result<Json<GroupView>, ApiError> {
     let Path(name) = name.map_err(|e| ApiError::bad_request(e.body_text()))?;
     let workload = SharedName::parse_owner(&name).map_err(ApiError::bad_request)?;
-    let group = actor.ask(move |node| groups::one(node, &workload)).await.ok_or_else(stopping)?;
+    let group =
+        actor.ask(move |node| groups::for_workload(node, &workload)).await.ok_or_else(node_stopping_error)?;
     let missing =
         || ApiError::not_found(format!("{name} has no data in the mesh")).fix("see `orbweave store ls`");
     group.map(Json).ok_or_else(missing)

@@ -1,6 +1,6 @@
-//! What a browser meets: who is let in, what it is told, and the figures beside it.
+//! Tests for the browser-facing routes: access control, the live stream and metrics.
 
-use super::{Fake, NODE, Served, event, served};
+use super::{FakeBackend, NODE, TestServer, event, start_server};
 use crate::api::dashboard::{DashboardRequest, DashboardResponse};
 use crate::api::types::{NodeState, NodeView, Status};
 use crate::api::{AdminServer, Backend, Client};
@@ -12,33 +12,39 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio_util::sync::CancellationToken;
 
-/// The head of an answer, in small letters, and its body.
-async fn ask(at: SocketAddr, method: &str, path: &str, headers: &str, body: &str) -> (String, Vec<u8>) {
+/// Sends an HTTP request, and returns the lowercased response head and the body.
+async fn send_request(
+    at: SocketAddr,
+    method: &str,
+    path: &str,
+    headers: &str,
+    body: &str,
+) -> (String, Vec<u8>) {
     let mut stream = TcpStream::connect(at).await.unwrap();
     let length = body.len();
     let request = format!(
         "{method} {path} HTTP/1.1\r\n{headers}content-type: application/json\r\ncontent-length: {length}\r\nconnection: close\r\n\r\n{body}"
     );
     stream.write_all(request.as_bytes()).await.unwrap();
-    let mut answer = Vec::new();
-    stream.read_to_end(&mut answer).await.unwrap();
-    let end = answer.windows(4).position(|w| w == b"\r\n\r\n").unwrap();
-    (String::from_utf8_lossy(&answer[..end]).to_lowercase(), answer.split_off(end + 4))
+    let mut response = Vec::new();
+    stream.read_to_end(&mut response).await.unwrap();
+    let end = response.windows(4).position(|w| w == b"\r\n\r\n").unwrap();
+    (String::from_utf8_lossy(&response[..end]).to_lowercase(), response.split_off(end + 4))
 }
 
 async fn status(at: SocketAddr, method: &str, path: &str, headers: &str) -> u16 {
-    let (head, _) = ask(at, method, path, headers, "{}").await;
+    let (head, _) = send_request(at, method, path, headers, "{}").await;
     head.split(' ').nth(1).unwrap().parse().unwrap()
 }
 
-fn bearer(served: &Served, file: &str) -> String {
+fn bearer(served: &TestServer, file: &str) -> String {
     let token = std::fs::read_to_string(served.dir.path().join(file)).unwrap();
     format!("host: localhost\r\nauthorization: Bearer {}\r\n", token.trim())
 }
 
 #[tokio::test]
 async fn the_read_only_token_reads_and_changes_nothing() {
-    let served = served().await;
+    let served = start_server().await;
     let (read, change) = (bearer(&served, "read.token"), bearer(&served, "admin.token"));
     for path in ["/v1/status", "/v1/nodes", "/v1/sky", "/v1/links", "/v1/rollouts", "/v1/events", "/metrics"]
     {
@@ -58,9 +64,9 @@ async fn the_read_only_token_reads_and_changes_nothing() {
 }
 
 #[tokio::test]
-async fn the_page_is_served_to_this_machine_alone_and_may_do_nothing_but_ask_its_node() {
-    let served = served().await;
-    let (head, body) = ask(served.tcp, "GET", "/", "host: localhost:9\r\n", "").await;
+async fn the_dashboard_is_served_only_to_loopback_hosts_with_security_headers() {
+    let served = start_server().await;
+    let (head, body) = send_request(served.tcp, "GET", "/", "host: localhost:9\r\n", "").await;
     assert!(head.starts_with("http/1.1 200") && body.starts_with(&[0x1f, 0x8b]), "{head}");
     for line in [
         "content-type: text/html; charset=utf-8",
@@ -75,7 +81,7 @@ async fn the_page_is_served_to_this_machine_alone_and_may_do_nothing_but_ask_its
     let policy = head.lines().find_map(|line| line.strip_prefix("content-security-policy: ")).unwrap();
     assert!(policy.starts_with("default-src 'none'; script-src 'self';"), "{policy}");
     assert!(!policy.contains("unsafe") && policy.contains("frame-ancestors 'none'"), "{policy}");
-    // A name that was pointed here afterwards.
+    // DNS rebinding: a foreign name that resolves to this machine.
     let token = bearer(&served, "admin.token").replace("host: localhost", "host: evil.example");
     for (path, headers) in [("/", "host: evil.example\r\n"), ("/", ""), ("/v1/status", &token)] {
         assert_eq!(status(served.tcp, "GET", path, headers).await, 421, "{path} {headers}");
@@ -83,14 +89,14 @@ async fn the_page_is_served_to_this_machine_alone_and_may_do_nothing_but_ask_its
 }
 
 #[tokio::test]
-async fn the_owner_opens_the_page_when_it_is_wanted_and_a_code_opens_it_once() {
+async fn the_dashboard_opens_on_demand_and_a_code_works_once() {
     let temp = tempfile::tempdir().unwrap();
     let dir = StateDir::locate(Some(temp.path().join("s"))).unwrap();
     dir.create().unwrap();
     let server = AdminServer::bind(&dir, None).await.unwrap();
     let stop = CancellationToken::new();
-    let task = tokio::spawn(server.serve(Fake::new(stop.clone()), stop.clone()));
-    assert!(!dir.read_token().exists(), "nobody wanted it yet");
+    let task = tokio::spawn(server.serve(FakeBackend::new(stop.clone()), stop.clone()));
+    assert!(!dir.read_token().exists(), "no token is created before the dashboard is requested");
     let client = Client::new(&dir);
     let opened: DashboardResponse = client.post("/v1/dashboard", &DashboardRequest::default()).await.unwrap();
     assert!(opened.address.ip().is_loopback());
@@ -100,9 +106,9 @@ async fn the_owner_opens_the_page_when_it_is_wanted_and_a_code_opens_it_once() {
 
     let request = DashboardRequest { may_change: true };
     let again: DashboardResponse = client.post("/v1/dashboard", &request).await.unwrap();
-    assert_eq!(again.address, opened.address, "it is opened once");
+    assert_eq!(again.address, opened.address, "the listener is reused");
     let code = serde_json::json!({ "code": again.code }).to_string();
-    let redeem = || ask(again.address, "POST", "/v1/dashboard/token", "host: localhost\r\n", &code);
+    let redeem = || send_request(again.address, "POST", "/v1/dashboard/token", "host: localhost\r\n", &code);
     let (head, body) = redeem().await;
     assert!(head.starts_with("http/1.1 200"), "{head}");
     assert_eq!(serde_json::from_slice::<Value>(&body).unwrap()["token"], *again.token);
@@ -121,8 +127,8 @@ fn node(state: NodeState, last_heard_ms: u64) -> NodeView {
     NodeView { state, last_heard_ms: Some(last_heard_ms), rtt_us: Some(1_500), ..view }
 }
 
-/// Lines of the stream, up to the next that says when they held.
-async fn next(lines: &mut crate::api::client::Lines) -> Vec<Value> {
+/// Returns the stream's lines up to the next `at` marker.
+async fn next_update(lines: &mut crate::api::client::Lines) -> Vec<Value> {
     let mut seen = Vec::new();
     loop {
         let Some(crate::api::client::Item::Value(line)) = lines.next::<Value>().await.unwrap() else {
@@ -136,44 +142,44 @@ async fn next(lines: &mut crate::api::client::Lines) -> Vec<Value> {
 }
 
 #[tokio::test]
-async fn a_page_is_told_all_there_is_and_then_what_changes() {
-    let served = served().await;
+async fn the_live_stream_sends_the_full_state_and_then_changes() {
+    let served = start_server().await;
     *served.fake.nodes.lock().unwrap() = vec![node(NodeState::Alive, 10)];
     let mut lines = Client::new(&served.dir).lines("/v1/live").await.unwrap();
-    let first = next(&mut lines).await;
+    let first = next_update(&mut lines).await;
     let kinds: BTreeSet<&str> = first.iter().map(|line| line["kind"].as_str().unwrap()).collect();
     assert_eq!(kinds, BTreeSet::from(["event", "network", "node", "reader", "status", "zone"]));
 
-    // That it was heard a moment later is no news.
+    // A change in the last-seen time alone is not sent.
     *served.fake.nodes.lock().unwrap() = vec![node(NodeState::Alive, 20)];
-    assert_eq!(next(&mut lines).await, Vec::<Value>::new());
+    assert_eq!(next_update(&mut lines).await, Vec::<Value>::new());
     *served.fake.nodes.lock().unwrap() = vec![node(NodeState::Down, 900)];
     served.fake.events.send(event(3, "a")).unwrap();
-    let mut told = next(&mut lines).await;
-    while told.iter().all(|line| line["kind"] != "node") {
-        told.extend(next(&mut lines).await);
+    let mut received = next_update(&mut lines).await;
+    while received.iter().all(|line| line["kind"] != "node") {
+        received.extend(next_update(&mut lines).await);
     }
-    assert!(told.iter().any(|line| line["kind"] == "event"));
-    let down = told.iter().find(|line| line["kind"] == "node").unwrap();
+    assert!(received.iter().any(|line| line["kind"] == "event"));
+    let down = received.iter().find(|line| line["kind"] == "node").unwrap();
     assert_eq!((&down["value"]["state"], &down["value"]["lastHeardMs"]), (&"Down".into(), &900.into()));
     served.fake.nodes.lock().unwrap().clear();
-    let gone = next(&mut lines).await;
+    let gone = next_update(&mut lines).await;
     assert_eq!(gone, [serde_json::json!({ "kind": "node", "id": NODE.to_string() })]);
 }
 
-async fn figures(served: &Served) -> String {
+async fn fetch_metrics(served: &TestServer) -> String {
     let text = Client::new(&served.dir).get_bytes("/metrics").await.unwrap();
     String::from_utf8(text.to_vec()).unwrap()
 }
 
 #[tokio::test]
-async fn prometheus_reads_figures_with_their_meaning_and_escaped_names() {
-    let served = served().await;
+async fn metrics_have_help_texts_and_escaped_labels() {
+    let served = start_server().await;
     *served.fake.nodes.lock().unwrap() = vec![node(NodeState::Alive, 10)];
-    let text = figures(&served).await;
+    let text = fetch_metrics(&served).await;
     assert!(text.contains(r#"orbweave_round_trip_seconds{peer="b \"x\"",peer_node="#), "{text}");
     assert!(text.contains("\norbweave_members{state=\"alive\"} 1.0\n"));
-    assert!(text.contains("\norbweave_records 3.0\n"), "the fake's status says so");
+    assert!(text.contains("\norbweave_records 3.0\n"), "the fake backend reports three records");
     let described: BTreeSet<&str> = text
         .lines()
         .filter_map(|line| line.strip_prefix("# HELP ")?.split_once(' '))
@@ -183,9 +189,9 @@ async fn prometheus_reads_figures_with_their_meaning_and_escaped_names() {
         let name = line.split(['{', ' ']).next().unwrap();
         assert!(described.contains(name), "{line}");
     }
-    // Prometheus asks for the newer format.
+    // Prometheus requests the OpenMetrics format.
     let accept = format!("{}accept: application/openmetrics-text\r\n", bearer(&served, "read.token"));
-    let (head, body) = ask(served.tcp, "GET", "/metrics", &accept, "").await;
+    let (head, body) = send_request(served.tcp, "GET", "/metrics", &accept, "").await;
     assert!(
         head.contains("content-type: application/openmetrics-text") && body.ends_with(b"# EOF\n"),
         "{head}"
@@ -197,37 +203,37 @@ async fn prometheus_reads_figures_with_their_meaning_and_escaped_names() {
 }
 
 #[tokio::test]
-async fn the_dashboard_for_grafana_asks_for_figures_that_there_are() {
+async fn the_grafana_dashboard_queries_only_existing_metrics() {
     const GRAFANA: &str = include_str!("../../../../../examples/grafana.json");
-    let served = served().await;
+    let served = start_server().await;
     *served.fake.nodes.lock().unwrap() = vec![NodeView { this: true, ..node(NodeState::Alive, 10) }];
-    let text = figures(&served).await;
+    let text = fetch_metrics(&served).await;
     let described = text.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split_once(' '));
     let known: BTreeSet<&str> = described.map(|(name, _)| name).collect();
     let dashboard: Value = serde_json::from_str(GRAFANA).unwrap();
     let mut queries = Vec::new();
-    collect(&dashboard, &mut queries);
+    collect_queries(&dashboard, &mut queries);
     assert!(queries.len() > 10, "{queries:?}");
     for query in queries {
         let words = query.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
-        let asked: Vec<&str> =
+        let queried: Vec<&str> =
             words.filter(|word| word.starts_with("orbweave_") || word.starts_with("process_")).collect();
-        assert!(!asked.is_empty(), "{query}");
+        assert!(!queried.is_empty(), "{query}");
         assert!(
-            asked.iter().all(|name| known.contains(name)),
-            "{query} asks for one of {asked:?}, which is not there"
+            queried.iter().all(|name| known.contains(name)),
+            "{query} uses a metric that does not exist, one of {queried:?}"
         );
     }
 }
 
-/// All queries of a dashboard.
-fn collect(value: &Value, queries: &mut Vec<String>) {
+/// Collects all queries of a Grafana dashboard.
+fn collect_queries(value: &Value, queries: &mut Vec<String>) {
     match value {
         Value::Object(fields) => {
             queries.extend(fields.get("expr").and_then(Value::as_str).map(str::to_owned));
-            fields.values().for_each(|value| collect(value, queries));
+            fields.values().for_each(|value| collect_queries(value, queries));
         }
-        Value::Array(values) => values.iter().for_each(|value| collect(value, queries)),
+        Value::Array(values) => values.iter().for_each(|value| collect_queries(value, queries)),
         _ => {}
     }
 }

@@ -1,4 +1,5 @@
-//! Three nodes in this process, on loopback, and a workload that has a container. It runs nowhere.
+//! A test mesh of three in-process nodes on loopback, with a workload that has a container but no running
+//! replicas.
 
 use super::ports;
 use crate::clock::wall_now;
@@ -22,28 +23,31 @@ use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
 
 const HOUR: Duration = Duration::from_secs(3_600);
-const PATIENCE: Duration = Duration::from_secs(60);
-/// The time of a call, which says for how long replaced objects stay.
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
+/// The workload's call timeout, which determines how long replaced objects are retained.
 pub const CALL_TIME: Duration = Duration::from_secs(1);
 
 pub struct Mesh {
     pub nodes: Vec<NodeHandle>,
     dirs: Vec<tempfile::TempDir>,
     id: MeshId,
-    /// May do everything.
+    /// A key that has all roles.
     key: SecretKey,
     since: Wall,
     generation: u64,
 }
 
-/// Waits until `look` finds what it looks for.
-pub async fn until<T>(what: &str, mut look: impl AsyncFnMut() -> Option<T>) -> T {
-    let begun = Instant::now();
+/// Polls until the closure returns `Some`, and returns the value. Panics on timeout.
+pub async fn wait_until<T>(description: &str, mut poll: impl AsyncFnMut() -> Option<T>) -> T {
+    let started = Instant::now();
     loop {
-        if let Some(found) = look().await {
+        if let Some(found) = poll().await {
             return found;
         }
-        assert!(begun.elapsed() < PATIENCE, "{what}: not within {PATIENCE:?}");
+        assert!(
+            started.elapsed() < WAIT_TIMEOUT,
+            "timed out after {WAIT_TIMEOUT:?} waiting until {description}"
+        );
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
 }
@@ -53,7 +57,7 @@ pub fn workload() -> WorkloadName {
 }
 
 impl Mesh {
-    /// All nodes keep the container `images`, which may hold so much.
+    /// Starts a mesh in which all nodes store the container `images`, with a size limit of `bytes_max`.
     pub async fn start(bytes_max: u64) -> Self {
         let (key, now) = (SecretKey::from_bytes([7; 32]), wall_now());
         let genesis = Genesis {
@@ -78,7 +82,7 @@ impl Mesh {
             let draft = Certificate::draft(&authority, node, name, mesh.key.public(), now, None, 1).unwrap();
             dir.write(&dir.certificate(), &draft.issue(&mesh.key)).unwrap();
             dir.write(&dir.genesis(), &document).unwrap();
-            let (listen, port) = (IpAddr::V4(Ipv4Addr::LOCALHOST), ports::four());
+            let (listen, port) = (IpAddr::V4(Ipv4Addr::LOCALHOST), ports::allocate_four());
             let options = UpOptions {
                 labels: Labels::default(),
                 zone: "default".into(),
@@ -100,9 +104,9 @@ impl Mesh {
             mesh.dirs.push(temp);
             peers.push(PeerAddress { node, addresses: vec![SocketAddr::new(listen, port + 1)] });
         }
-        mesh.specify(Some(bytes_max)).await;
+        mesh.submit_spec(Some(bytes_max)).await;
         for node in &mesh.nodes {
-            until("the node keeps the container", async || {
+            wait_until("the node keeps the container", async || {
                 let report = node.ask(|node| node.container(&workload(), "images")).await.flatten()?;
                 report.is_kept_here.then_some(())
             })
@@ -111,8 +115,8 @@ impl Mesh {
         mesh
     }
 
-    /// Says what the container may hold; with nothing, the workload is deleted and all that it kept.
-    pub async fn specify(&mut self, bytes_max: Option<u64>) {
+    /// Sets the container's size limit. `None` deletes the workload and all its data.
+    pub async fn submit_spec(&mut self, bytes_max: Option<u64>) {
         self.generation += 1;
         let now = wall_now();
         let release = ReleaseStatement {
@@ -154,13 +158,13 @@ impl Mesh {
         }
         let (hlc, body) = (Hlc { wall: now, count: 0 }, spec.encode_with(&options));
         let record = Record::sign(&self.key, self.id, RecordKind::WORKLOAD, "shop", hlc, body);
-        // The component is nowhere, which the admin API would refuse.
-        let (answer, answered) = oneshot::channel();
-        assert!(self.nodes[0].inbox().send(Message::Submit(record, answer)).await.is_ok());
-        answered.await.unwrap().unwrap();
+        // Submit directly, because the admin API would refuse a workload whose component does not exist.
+        let (reply, result) = oneshot::channel();
+        assert!(self.nodes[0].inbox().send(Message::Submit(record, reply)).await.is_ok());
+        result.await.unwrap().unwrap();
     }
 
-    /// The container as guests on a node use it.
+    /// Returns the container as guests on node `i` access it.
     pub fn container(&self, i: usize) -> Arc<dyn Container> {
         Arc::new(MeshContainer::new(&self.nodes[i].0.stores, workload(), "images".to_owned()))
     }
@@ -169,10 +173,10 @@ impl Mesh {
         Place { workload: workload(), container: "images".to_owned(), since: self.since }
     }
 
-    /// The files of the container on a node.
+    /// Returns the container's files on node `i`.
     pub fn files(&self, i: usize) -> Vec<std::path::PathBuf> {
-        let folder = self.dirs[i].path().join(format!("state/objects/shop/images@{}", self.since.0));
-        let files = std::fs::read_dir(folder).into_iter().flatten();
+        let dir = self.dirs[i].path().join(format!("state/objects/shop/images@{}", self.since.0));
+        let files = std::fs::read_dir(dir).into_iter().flatten();
         files.map(|file| file.unwrap().path()).collect()
     }
 

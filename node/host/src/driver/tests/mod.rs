@@ -1,4 +1,4 @@
-//! Containers of the mesh on real nodes, within this process.
+//! Tests of mesh containers on real nodes that run in this process.
 
 #[path = "../../../../providers/tests/outside/container.rs"]
 mod container;
@@ -7,16 +7,16 @@ mod mesh;
 mod ports;
 
 use bytes::Bytes;
-use container::{ALL, chunks, get, is_a_container, names, put};
+use container::{FULL_RANGE, assert_container_conformance, chunks, get, names, put};
 use futures::{StreamExt, stream};
-use mesh::{Mesh, until, workload};
+use mesh::{Mesh, wait_until, workload};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
 const MIB: usize = 1 << 20;
 
-/// What this process has in memory.
+/// Returns the resident memory of this process in bytes.
 fn resident_bytes() -> usize {
     let status = std::fs::read_to_string("/proc/self/status").unwrap();
     let kib =
@@ -25,17 +25,17 @@ fn resident_bytes() -> usize {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_container_of_the_mesh_is_one_like_others_on_all_nodes() {
+async fn mesh_container_behaves_like_other_containers_on_all_nodes() {
     let mesh = Mesh::start(1 << 30).await;
-    is_a_container(&mesh.container(0)).await;
+    assert_container_conformance(&mesh.container(0)).await;
     put(&mesh.container(1), "a", "from another node").await;
-    assert_eq!(get(&mesh.container(2), "a", ALL).await.unwrap(), b"from another node");
+    assert_eq!(get(&mesh.container(2), "a", FULL_RANGE).await.unwrap(), b"from another node");
     assert_eq!(names(&mesh.container(2)).await, ["a", "empty"]);
 
-    // Whatever its length, little of an object is in memory.
-    let (before, most) = (resident_bytes(), Arc::new(AtomicUsize::new(0)));
-    let piece = Bytes::from((0..MIB).map(|n| (n % 251) as u8).collect::<Vec<_>>());
-    let (sent, seen) = (piece.clone(), Arc::clone(&most));
+    // Only a small part of an object is in memory, regardless of its size.
+    let (before, peak) = (resident_bytes(), Arc::new(AtomicUsize::new(0)));
+    let block = Bytes::from((0..MIB).map(|n| (n % 251) as u8).collect::<Vec<_>>());
+    let (sent, seen) = (block.clone(), Arc::clone(&peak));
     let long = stream::iter(0..300).map(move |_| {
         seen.fetch_max(resident_bytes(), Relaxed);
         Ok(sent.clone())
@@ -47,18 +47,18 @@ async fn a_container_of_the_mesh_is_one_like_others_on_all_nodes() {
     let (mut chunks, mut at) = (object.chunks, 0);
     while let Some(chunk) = chunks.next().await {
         let chunk = chunk.unwrap();
-        assert!(chunk[..] == piece[at % MIB..][..chunk.len()], "at {at}");
+        assert!(chunk[..] == block[at % MIB..][..chunk.len()], "at {at}");
         at += chunk.len();
-        most.fetch_max(resident_bytes(), Relaxed);
+        peak.fetch_max(resident_bytes(), Relaxed);
     }
-    let grown = most.load(Relaxed).saturating_sub(before) / MIB;
+    let grown = peak.load(Relaxed).saturating_sub(before) / MIB;
     println!("{grown} MiB were in memory while three nodes wrote 300 MiB");
     assert!(at == 200 * MIB && grown < 150, "{at} {grown}");
     mesh.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_full_container_says_so_and_what_was_replaced_goes_from_all_disks() {
+async fn full_container_rejects_writes_and_replaced_objects_are_deleted_from_all_disks() {
     let mut mesh = Mesh::start(4 * MIB as u64).await;
     let (images, text) = (mesh.container(0), vec![7; 3 * MIB]);
     images.put("a".into(), chunks(&[&text])).await.unwrap();
@@ -68,16 +68,16 @@ async fn a_full_container_says_so_and_what_was_replaced_goes_from_all_disks() {
     images.delete(vec!["a".into()]).await.unwrap();
     images.put("b".into(), chunks(&[&text])).await.unwrap();
     let place = mesh.place();
-    until("one object is left", async || {
+    wait_until("one object is left", async || {
         for node in &mesh.nodes {
             node.0.stores.sweep(&place).await.ok()?;
         }
         (0..3).all(|i| mesh.files(i).len() == 1).then_some(())
     })
     .await;
-    assert_eq!(get(&mesh.container(1), "b", ALL).await.unwrap(), text);
-    mesh.specify(None).await;
-    until("nothing is left", async || {
+    assert_eq!(get(&mesh.container(1), "b", FULL_RANGE).await.unwrap(), text);
+    mesh.submit_spec(None).await;
+    wait_until("nothing is left", async || {
         for node in &mesh.nodes {
             node.0.stores.sweep(&place).await.ok()?;
         }
@@ -90,14 +90,14 @@ async fn a_full_container_says_so_and_what_was_replaced_goes_from_all_disks() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_a_disk_lost_or_changed_is_read_from_others_and_copied_again() {
+async fn lost_or_corrupt_object_is_read_from_other_nodes_and_repaired() {
     let mesh = Mesh::start(64 * MIB as u64).await;
     let text: Vec<u8> = (0..2 * MIB + 1).map(|n| (n % 253) as u8).collect();
     mesh.container(0).put("a".into(), chunks(&[&text])).await.unwrap();
     let place = mesh.place();
     for i in 0..3 {
-        // Two nodes have it at once, and the third a little later.
-        until("the node has the object", async || {
+        // Two nodes have the object immediately, and the third a little later.
+        wait_until("the node has the object", async || {
             mesh.nodes[i].0.stores.sweep(&place).await.ok()?;
             (mesh.files(i).len() == 1).then_some(())
         })
@@ -113,7 +113,7 @@ async fn what_a_disk_lost_or_changed_is_read_from_others_and_copied_again() {
             Some(bytes) => std::fs::write(&file, bytes).unwrap(),
             None => std::fs::remove_file(&file).unwrap(),
         }
-        assert!(get(&mesh.container(1), "a", ALL).await.unwrap() == text);
+        assert!(get(&mesh.container(1), "a", FULL_RANGE).await.unwrap() == text);
         mesh.nodes[1].0.stores.sweep(&place).await.unwrap();
         assert!(std::fs::read(&file).unwrap() == original);
     }

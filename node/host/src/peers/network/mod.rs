@@ -1,7 +1,7 @@
-//! The addresses of this node and of its peers: DNS names, port mappings and node records, kept up to date
-//! in the network layer and in the node.
+//! Tracks the addresses of this node and its peers (DNS names, port mappings and node records), and keeps
+//! them up to date in the network layer and in the node.
 
-mod book;
+mod address_book;
 mod own;
 mod peers;
 mod port_mapping;
@@ -27,30 +27,32 @@ use std::time::{Duration, Instant};
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinHandle;
 
-/// The kernel lowers this to `net.core.somaxconn`.
+/// Backlog of TCP listeners. The kernel lowers this to `net.core.somaxconn`.
 const BACKLOG: i32 = i32::MAX;
 /// How long a new ticket waits for the first DNS lookups and port mappings.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(5);
-/// A first DNS lookup that is still running this long after the start is reported: it can take 12 s to fail.
+/// Time after startup at which a first DNS lookup that is still running is reported. A lookup can take 12 s
+/// to fail.
 pub(crate) const LOOKUP_GRACE: Duration = Duration::from_secs(2);
 /// How long dropped relay packets are reported after the last one was noticed.
 const DROPS_REPORTED_FOR: Duration = Duration::from_secs(60);
 
-/// How a node reaches its peers and is reached by them. Start from the default.
+/// Options for how a node reaches its peers and is reached by them. Start from the default value and set
+/// fields.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct NetworkOptions {
-    /// Addresses at which other nodes reach this one, in addition to those that it finds itself.
+    /// Addresses at which other nodes can reach this node, in addition to those that it discovers itself.
     pub advertise: Vec<HostPort>,
     /// Peers that are known by DNS name.
     pub named_peers: Vec<(NodeId, HostPort)>,
-    /// Do not relay for other members.
+    /// Whether to disable relaying for other members.
     pub no_relay: bool,
     /// The relay's rate limit for each peer, if it is not the default.
     pub relay_bytes_per_s: Option<u64>,
     /// An additional TCP port for peers that cannot use UDP.
     pub fallback_port: Option<u16>,
-    /// Request a port mapping from the router.
+    /// Whether to request a port mapping from the router.
     pub port_mapping: bool,
 }
 
@@ -73,12 +75,13 @@ impl NetworkOptions {
 /// State that the tasks of this module share with the rest of the driver.
 pub struct Network {
     pub(crate) options: NetworkOptions,
-    /// The relay's rate limit for each peer; none if this node does not relay.
+    /// The relay's rate limit for each peer, or `None` if this node does not relay.
     pub(crate) relay_bytes_per_s: Option<u64>,
     /// Peers from `--peer` and from the join ticket.
     configured: BTreeMap<NodeId, Vec<HostPort>>,
     own: watch::Sender<OwnState>,
-    /// Names from `--peer` that do not resolve, each with the error; none during the first lookup.
+    /// Names from `--peer` that do not resolve, each with its error. The error is `None` during the first
+    /// lookup.
     unresolved_peers: Mutex<Vec<(NodeId, HostPort, Option<String>)>>,
     pub(crate) started: Instant,
     records_changed: Notify,
@@ -115,17 +118,17 @@ impl Network {
         }
     }
 
-    /// Whether `--peer` or the join ticket names this peer.
+    /// Returns whether `--peer` or the join ticket names this peer.
     pub(crate) fn is_configured(&self, peer: NodeId) -> bool {
         self.configured.contains_key(&peer)
     }
 
-    /// Notifies the task that follows the members' addresses.
+    /// Notifies the task that tracks the members' addresses.
     pub(crate) fn on_records_changed(&self) {
         self.records_changed.notify_one();
     }
 
-    pub(crate) fn own(&self) -> OwnState {
+    pub(crate) fn own_state(&self) -> OwnState {
         self.own.borrow().clone()
     }
 
@@ -136,12 +139,12 @@ impl Network {
     /// Just after the start, waits until each configured name has a result or is overdue.
     pub(crate) async fn await_first_lookups(&self) {
         let is_pending = self.unresolved_peers().iter().any(|(_, _, error)| error.is_none());
-        if is_pending || !self.own().is_settled() {
+        if is_pending || !self.own_state().is_settled() {
             tokio::time::sleep_until((self.started + LOOKUP_GRACE).into()).await;
         }
     }
 
-    /// Whether the relay's count of dropped packets, which is `count` now, grew recently.
+    /// Returns whether the relay's count of dropped packets, currently `count`, has grown recently.
     pub(crate) fn is_dropping(&self, count: u64) -> bool {
         let mut drops = self.drops.lock().unwrap_or_else(PoisonError::into_inner);
         if count > drops.0 {
@@ -159,15 +162,16 @@ pub struct NetworkHandle {
     pub state: Arc<Network>,
 }
 
-/// Starts the tasks. The returned one ends after the node has stopped and its port mappings are released.
+/// Starts the background tasks. The returned task ends after the node has stopped and its port mappings are
+/// released.
 pub(crate) fn start(handle: &NetworkHandle, listen: SocketAddr) -> JoinHandle<()> {
     tokio::spawn(own::publish(handle.clone()));
     tokio::spawn(own::resolve_advertised(handle.clone(), listen));
-    tokio::spawn(peers::follow(handle.clone()));
+    tokio::spawn(peers::track_addresses(handle.clone()));
     tokio::spawn(port_mapping::maintain(handle.clone(), listen))
 }
 
-/// The addresses for a new ticket. Just after the start, waits for advertised names and port mappings.
+/// Returns the addresses for a new ticket. Just after startup, waits for advertised names and port mappings.
 pub(crate) async fn ticket_addresses(handle: &NetworkHandle) -> Vec<SocketAddr> {
     let mut own = handle.state.own.subscribe();
     let _ = tokio::time::timeout(SETTLE_TIMEOUT, own.wait_for(OwnState::is_settled)).await.map(drop);
@@ -177,7 +181,7 @@ pub(crate) async fn ticket_addresses(handle: &NetworkHandle) -> Vec<SocketAddr> 
     handle.net.ticket_addresses(&published.await.unwrap_or_default())
 }
 
-/// The address that stands for all interfaces: `::`, or `0.0.0.0` on a host without IPv6.
+/// Returns the wildcard address for all interfaces: `::`, or `0.0.0.0` on a host without IPv6.
 pub fn wildcard() -> IpAddr {
     match UdpSocket::bind((Ipv6Addr::UNSPECIFIED, 0)) {
         Ok(_) => Ipv6Addr::UNSPECIFIED.into(),

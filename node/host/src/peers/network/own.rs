@@ -12,15 +12,15 @@ use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
 
-/// Between two lookups of an advertised name.
+/// Interval between lookups of an advertised name.
 const REFRESH: Duration = Duration::from_secs(30);
-/// The same after a failure.
+/// Interval between lookups of an advertised name after a failure.
 const RETRY: Duration = Duration::from_secs(5);
-/// Long enough for the system resolver to try a second name server.
+/// Timeout of a DNS lookup. Long enough for the system resolver to try a second name server.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(12);
-/// Addresses taken from one name, for each IP family.
+/// Maximum number of addresses that are used from one name, for each IP family.
 const FAMILY_ADDRESSES_MAX: usize = 4;
-/// Threads that may be blocked in the system resolver.
+/// Maximum number of threads that may be blocked in the system resolver.
 const LOOKUPS_MAX: usize = 16;
 
 static LOOKUPS: Semaphore = Semaphore::const_new(LOOKUPS_MAX);
@@ -28,9 +28,9 @@ static LOOKUPS: Semaphore = Semaphore::const_new(LOOKUPS_MAX);
 /// The addresses that the operator or the router assigned to this node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OwnState {
-    /// One for each `--advertise`.
+    /// The resolution of each `--advertise` address.
     pub advertised: Vec<Resolution>,
-    /// None without `--port-mapping`.
+    /// The state of the port mapping, or `None` without `--port-mapping`.
     pub mapping: Option<Mapping>,
 }
 
@@ -38,7 +38,7 @@ pub struct OwnState {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Resolution {
     pub target: HostPort,
-    /// From the last successful lookup: an outage of DNS does not withdraw them.
+    /// The addresses from the last successful lookup. A DNS outage does not withdraw them.
     pub addresses: Vec<SocketAddr>,
     /// Why the last lookup failed.
     pub error: Option<String>,
@@ -57,7 +57,7 @@ impl OwnState {
         }
     }
 
-    /// Advertised addresses, then mapped ones.
+    /// Returns the advertised addresses, followed by the mapped ones.
     pub fn addresses(&self) -> Vec<SocketAddr> {
         let advertised = self.advertised.iter().flat_map(|resolution| resolution.addresses.iter().copied());
         let mut all = Vec::new();
@@ -69,7 +69,7 @@ impl OwnState {
         all
     }
 
-    /// Whether every lookup and the port mapping have succeeded or failed once.
+    /// Returns whether every lookup and the port mapping have succeeded or failed at least once.
     pub(super) fn is_settled(&self) -> bool {
         self.mapping != Some(Mapping::Pending)
             && self.advertised.iter().all(|name| !name.addresses.is_empty() || name.error.is_some())
@@ -87,7 +87,8 @@ pub(super) fn update(handle: &NetworkHandle, change: impl FnOnce(&mut OwnState))
     });
 }
 
-/// The addresses for the node record: advertised names first, so that they survive the limit.
+/// Returns the addresses for the node record. Advertised names come first, so that the limit does not remove
+/// them.
 pub fn record_entries(
     advertise: &[HostPort],
     fallback_port: Option<u16>,
@@ -141,7 +142,8 @@ pub(super) async fn resolve_advertised(handle: NetworkHandle, listen: SocketAddr
     }
 }
 
-/// `/etc/hosts` often maps a machine's own name to 127.0.1.1, which is useless to other machines.
+/// Removes loopback addresses unless the node listens on loopback. `/etc/hosts` often maps a machine's own
+/// name to 127.0.1.1, which is useless to other machines.
 fn without_loopback(mut addresses: Vec<SocketAddr>, listen: SocketAddr) -> io::Result<Vec<SocketAddr>> {
     addresses.retain(|address| listen.ip().is_loopback() || !address.ip().is_loopback());
     if addresses.is_empty() {
@@ -150,7 +152,7 @@ fn without_loopback(mut addresses: Vec<SocketAddr>, listen: SocketAddr) -> io::R
     Ok(addresses)
 }
 
-/// The addresses of a target, sorted and never empty. A name is looked up with the system resolver.
+/// Returns the addresses of a target, sorted and never empty. A name is looked up with the system resolver.
 pub async fn resolve(target: &HostPort) -> io::Result<Vec<SocketAddr>> {
     let name = match target {
         HostPort::Socket(address) => return Ok(vec![*address]),

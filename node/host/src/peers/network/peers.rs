@@ -1,7 +1,7 @@
-//! Drives the [`AddressBook`]: follows node records, resolves names, and applies the results.
+//! Drives the [`AddressBook`]: tracks node records, resolves names, and applies the results.
 
 use super::NetworkHandle;
-use super::book::{AddressBook, Member, Update};
+use super::address_book::{AddressBook, Member, Update};
 use super::resolve;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
@@ -13,14 +13,14 @@ use std::sync::PoisonError;
 use std::time::{Duration, Instant};
 use tokio::time::{MissedTickBehavior, interval, sleep_until};
 
-/// The shortest time between two readings of all node records.
-const READ_PAUSE: Duration = Duration::from_millis(250);
-/// Between two checks for due lookups.
+/// Minimum interval between scans of all node records.
+const SCAN_INTERVAL_MIN: Duration = Duration::from_millis(250);
+/// Interval between checks for due lookups.
 const TICK: Duration = Duration::from_secs(1);
 const CONCURRENT_LOOKUPS_MAX: usize = 8;
 
-/// Runs until the node stops.
-pub(super) async fn follow(handle: NetworkHandle) {
+/// Keeps the peers' addresses up to date until the node stops.
+pub(super) async fn track_addresses(handle: NetworkHandle) {
     let network = &handle.state;
     let mut book = AddressBook::new(&network.configured);
     let mut lookups = FuturesUnordered::new();
@@ -36,7 +36,7 @@ pub(super) async fn follow(handle: NetworkHandle) {
             () = handle.actor.stopped() => return,
             () = records_changed => {
                 let Some(members) = handle.actor.ask(members).await else { return };
-                next_read = tokio::time::Instant::now() + READ_PAUSE;
+                next_read = tokio::time::Instant::now() + SCAN_INTERVAL_MIN;
                 book.set_members(members)
             }
             _ = ticks.tick(), if book.has_names() => {
@@ -77,7 +77,8 @@ fn members(node: &Node) -> BTreeMap<NodeId, Member> {
     entries.collect()
 }
 
-/// Peers with a link that works. A link outlasts its path, so membership has to agree.
+/// Returns the peers that have a working link. A link outlasts its path, so peers that were declared down are
+/// excluded.
 async fn reachable(handle: &NetworkHandle) -> BTreeSet<NodeId> {
     let paths = handle.net.paths().peers.into_iter().filter(|path| !matches!(path.path, PathKind::None));
     let mut peers: BTreeSet<NodeId> = paths.map(|path| path.peer).collect();

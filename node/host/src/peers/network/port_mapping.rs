@@ -1,4 +1,4 @@
-//! `--port-mapping`: has the router forward the mesh port, by PCP, NAT-PMP or UPnP.
+//! Implements `--port-mapping`: requests that the router forward the mesh port, using PCP, NAT-PMP or UPnP.
 
 use super::NetworkHandle;
 use super::own;
@@ -12,7 +12,7 @@ use tokio::time::{sleep, timeout};
 
 /// How long the router has to grant a mapping.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
-/// Between two attempts, and between two checks whether this machine moved to another network.
+/// Interval between mapping attempts, and between checks whether this machine has moved to another network.
 const RETRY: Duration = Duration::from_secs(30);
 /// How long a stopping node waits for the router to remove its mappings.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -38,7 +38,7 @@ impl Mapping {
     }
 }
 
-/// Keeps the port mapped until the node stops, if the operator asked for that.
+/// Keeps the port mapped until the node stops, if port mapping is enabled.
 pub(super) async fn maintain(handle: NetworkHandle, listen: SocketAddr) {
     let Some(port) = NonZeroU16::new(listen.port()).filter(|_| handle.state.options.port_mapping) else {
         return;
@@ -51,14 +51,15 @@ pub(super) async fn maintain(handle: NetworkHandle, listen: SocketAddr) {
     let [udp, tcp] =
         [Protocol::Udp, Protocol::Tcp].map(|protocol| Client::new(Config { protocol, ..Config::default() }));
     tokio::select! {
-        () = follow(&handle, &udp, &tcp, port) => {}
+        () = track_mappings(&handle, &udp, &tcp, port) => {}
         () = handle.actor.stopped() => {}
     }
     let _ = timeout(RELEASE_TIMEOUT, async { tokio::join!(release(&udp), release(&tcp)) }).await;
 }
 
-/// The clients renew their mappings themselves.
-async fn follow(handle: &NetworkHandle, udp: &Client, tcp: &Client, port: NonZeroU16) {
+/// Requests mappings, publishes their state, and releases them when the local network changes. The clients
+/// renew their mappings themselves.
+async fn track_mappings(handle: &NetworkHandle, udp: &Client, tcp: &Client, port: NonZeroU16) {
     let (mut udp_address, mut tcp_address) = (udp.watch_external_address(), tcp.watch_external_address());
     let mut network = lan_addresses(handle);
     loop {
@@ -107,10 +108,10 @@ async fn release(client: &Client) {
     }
 }
 
-/// The private IPv4 addresses of this machine. A mapping is useless once they change.
+/// Returns the private IPv4 addresses of this machine. A mapping is useless once they change.
 fn lan_addresses(handle: &NetworkHandle) -> BTreeSet<IpAddr> {
     // Behind two routers the mapped address is private too.
-    let assigned: Vec<IpAddr> = handle.state.own().addresses().iter().map(SocketAddr::ip).collect();
+    let assigned: Vec<IpAddr> = handle.state.own_state().addresses().iter().map(SocketAddr::ip).collect();
     let all = handle.net.addresses().borrow().clone();
     all.iter()
         .map(SocketAddr::ip)

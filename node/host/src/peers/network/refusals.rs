@@ -1,12 +1,13 @@
-//! Which refused connections are worth an event. mDNS also finds the nodes of other meshes, and refusing
-//! them, or being refused by them, is normal.
+//! Decides which refused connections are reported as events. mDNS also finds the nodes of other meshes, and
+//! refusing them, or being refused by them, is normal.
 
 use orbweave_net::REFUSED_BY_PEER;
 
-/// How every release starts the reason for refusing a node of another mesh.
+/// The prefix that all releases use in the reason for refusing a node of another mesh.
 pub const OTHER_MESH: &str = "it is of the mesh ";
 
-/// `is_expected`: the peer has a record here, showed a valid certificate, or was named by the operator.
+/// Returns whether a refusal should be reported as an event. `is_expected` means that this node has a record
+/// of the peer, or that the peer presented a valid certificate or was named by the operator.
 pub fn is_reportable_refusal(reason: &str, is_expected: bool) -> bool {
     // An unknown peer can give any reason, so its refusal proves nothing about this node.
     is_expected || !(reason.starts_with(REFUSED_BY_PEER) || reason.starts_with(OTHER_MESH))

@@ -1,4 +1,4 @@
-//! The paths of this node's links, for the admin API.
+//! Reports the paths of this node's links to the admin API.
 
 use super::NetworkHandle;
 use super::record_entries;
@@ -8,11 +8,11 @@ use orbweave_model::NodeId;
 use orbweave_net::traversal::{self, PeerPath, Reason};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// This node's addresses, and the path to every member that has not left.
+/// Returns this node's addresses, and the path to every member that has not left.
 pub async fn paths(handle: &NetworkHandle) -> Paths {
     let report = handle.net.paths();
     let (network, found) = (&handle.state, report.peers);
-    let own = network.own();
+    let own = network.own_state();
     let unresolved = own.advertised.iter().filter(|name| name.addresses.is_empty());
     let view = NetworkView {
         addresses: record_entries(
@@ -38,7 +38,7 @@ pub async fn paths(handle: &NetworkHandle) -> Paths {
     Paths { network: view, peers }
 }
 
-/// The linked peers that have a working path. A link outlasts its path until it times out.
+/// Returns the linked peers that have a working path. A link outlasts its path until it times out.
 pub fn working_peers(handle: &NetworkHandle) -> Vec<NodeId> {
     let lost = handle.net.paths().peers.into_iter().filter(|path| path.path == traversal::PathKind::None);
     let lost: BTreeSet<NodeId> = lost.map(|path| path.peer).collect();
@@ -61,14 +61,14 @@ fn peer_paths(node: &Node, found: &[PeerPath]) -> Vec<PeerPathView> {
             paths.insert(member.node, PathView::new(PathKind::None, reason, why));
         }
     }
-    paths.extend(found.iter().map(|path| (path.peer, view(path, |id| node.name(id)))));
+    paths.extend(found.iter().map(|path| (path.peer, path_view(path, |id| node.name(id)))));
     let mut peers: Vec<PeerPathView> =
         paths.into_iter().map(|(peer, path)| PeerPathView { peer, name: node.name(peer), path }).collect();
     peers.sort_by(|a, b| a.name.cmp(&b.name));
     peers
 }
 
-fn view(path: &PeerPath, name: impl Fn(NodeId) -> String) -> PathView {
+fn path_view(path: &PeerPath, name: impl Fn(NodeId) -> String) -> PathView {
     let (reason, why) = match &path.reason {
         Reason::Direct => (PathReason::Dialled, "UDP worked when the link was opened".to_owned()),
         Reason::Upgraded => (PathReason::Upgraded, "found by hole punching or at a new address".to_owned()),

@@ -1,7 +1,7 @@
 //! Compaction of real files while writes continue.
 
 use super::*;
-use crate::storage::place::{Place, StoreFile};
+use crate::storage::location::{StoreFile, StoreLocation};
 use orbweave_core::STORE_ENTRIES;
 use orbweave_core::io::{BatchId, Write};
 use std::collections::BTreeMap;
@@ -12,7 +12,7 @@ const VALUE_BYTES: usize = 60_000;
 struct Fixture {
     directory: tempfile::TempDir,
     storage: Option<Storage>,
-    place: StoreFile,
+    store_file: StoreFile,
     expected: BTreeMap<Vec<u8>, Vec<u8>>,
 }
 
@@ -21,13 +21,13 @@ fn key(number: u32) -> Vec<u8> {
 }
 
 impl Fixture {
-    /// 48 MB of entries, of which nine tenths are deleted.
+    /// Creates a database with 48 MB of entries, of which nine tenths are deleted.
     fn mostly_deleted() -> Self {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("state.redb");
         let storage = Some(Storage::open(&path).unwrap().0);
         let mut fixture =
-            Self { directory, storage, place: StoreFile::at(&path).unwrap(), expected: BTreeMap::new() };
+            Self { directory, storage, store_file: StoreFile::at(&path).unwrap(), expected: BTreeMap::new() };
         let others = [
             Write::PutSelf { value: vec![1] },
             Write::PutRecord { key: vec![1], value: vec![2] },
@@ -45,7 +45,7 @@ impl Fixture {
         self.directory.path().join("state.redb")
     }
 
-    fn commit(&mut self, writes: Vec<Write>) -> Waiting {
+    fn commit(&mut self, writes: Vec<Write>) -> PendingWrites {
         self.storage.as_ref().unwrap().commit(&writes).unwrap();
         for write in &writes {
             match write {
@@ -54,7 +54,7 @@ impl Fixture {
                 _ => {}
             }
         }
-        let mut committed = Waiting::default();
+        let mut committed = PendingWrites::default();
         committed.add(BatchId(1), writes);
         committed
     }
@@ -63,7 +63,7 @@ impl Fixture {
     fn step(&mut self, number: u32) {
         let put = Write::PutEntry { key: key(1_000 + number), value: number.to_be_bytes().to_vec() };
         let committed = self.commit(vec![put, Write::DropEntry { key: key(721 + number % 40) }]);
-        self.storage = self.place.compact(self.storage.take().unwrap(), committed);
+        self.storage = self.store_file.compact(self.storage.take().unwrap(), committed);
     }
 
     /// Checks the contents that a node would find if it were killed now.
@@ -91,7 +91,7 @@ fn writes_during_a_compaction_reach_the_new_file() {
     fixture.step(1);
     fixture.assert_survives_a_kill();
     let mut number = 2;
-    while fixture.place.is_compacting() {
+    while fixture.store_file.is_compacting() {
         fixture.step(number);
         number += 1;
     }
@@ -100,7 +100,7 @@ fn writes_during_a_compaction_reach_the_new_file() {
 
     // A reopen after a failed write recognises the new file.
     fixture.storage = None;
-    fixture.storage = fixture.place.open().unwrap();
+    fixture.storage = fixture.store_file.open().unwrap();
     fixture.step(number);
     fixture.assert_survives_a_kill();
 }
@@ -111,7 +111,7 @@ fn a_copy_that_cannot_be_written_leaves_the_database_in_use() {
     std::fs::create_dir(copy_path(&fixture.path())).unwrap();
     for number in 0.. {
         fixture.step(number);
-        if !fixture.place.is_compacting() {
+        if !fixture.store_file.is_compacting() {
             break;
         }
     }
@@ -124,9 +124,9 @@ fn a_failed_write_cancels_the_compaction_and_a_start_removes_a_leftover_copy() {
     let mut fixture = Fixture::mostly_deleted();
     fixture.step(0);
     fixture.storage = None;
-    fixture.storage = fixture.place.open().unwrap();
+    fixture.storage = fixture.store_file.open().unwrap();
     let copy = copy_path(&fixture.path());
-    assert!(!fixture.place.is_compacting() && !copy.exists());
+    assert!(!fixture.store_file.is_compacting() && !copy.exists());
     fixture.assert_survives_a_kill();
 
     std::fs::write(&copy, "half a copy").unwrap();

@@ -1,6 +1,6 @@
-//! One HTTP exchange with a registry. It times out on silence only, however long it takes as a whole.
+//! One HTTP exchange with a registry. It has an idle timeout, but no limit on its total duration.
 
-use super::innermost;
+use super::root_cause;
 use bytes::Bytes;
 use reqwest::header::{AUTHORIZATION, CONTENT_LENGTH, CONTENT_TYPE, LOCATION};
 use reqwest::{Client, Method, Request, Response};
@@ -8,19 +8,20 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// The longest time without a byte sent or received.
-const SILENCE_MAX: Duration = Duration::from_secs(30);
-/// The end of an upload may wait in buffers, and the registry then stores it. This allows as many times longer.
-const AFTER_UPLOAD: u32 = 4;
+/// Maximum time without a byte sent or received.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
+/// Multiplier of the idle timeout after an upload. The last bytes may still be in buffers, and the registry
+/// needs time to store the blob.
+const UPLOAD_TIMEOUT_FACTOR: u32 = 4;
 const REDIRECTS_MAX: usize = 10;
 
 #[derive(Debug, thiserror::Error)]
 pub enum ExchangeError {
-    #[error("it was silent for {} s", .0.as_secs())]
-    Silent(Duration),
-    #[error("it redirects more than {REDIRECTS_MAX} times")]
-    Redirects,
-    #[error("{}", innermost(.0))]
+    #[error("timed out after {} s without any data", .0.as_secs())]
+    IdleTimeout(Duration),
+    #[error("more than {REDIRECTS_MAX} redirects")]
+    TooManyRedirects,
+    #[error("{}", root_cause(.0))]
     Failed(#[from] reqwest::Error),
 }
 
@@ -37,7 +38,7 @@ impl ExchangeError {
     /// Classifies a failed TLS handshake. reqwest has no type for these errors, so this inspects rustls's message.
     pub fn tls_failure(&self) -> Option<TlsFailure> {
         let Self::Failed(error) = self else { return None };
-        let message = innermost(error);
+        let message = root_cause(error);
         if message.contains("certificate") {
             Some(TlsFailure::Certificate)
         } else if message.contains("InvalidContentType") || message.contains("corrupt message") {
@@ -48,18 +49,19 @@ impl ExchangeError {
     }
 
     pub fn is_timeout(&self) -> bool {
-        matches!(self, Self::Silent(_)) || matches!(self, Self::Failed(error) if error.is_timeout())
+        matches!(self, Self::IdleTimeout(_)) || matches!(self, Self::Failed(error) if error.is_timeout())
     }
 
-    /// Whether an established connection broke, so that a retry may succeed.
+    /// Returns whether an established connection broke, so that a retry may succeed.
     pub fn is_interruption(&self) -> bool {
         matches!(self, Self::Failed(error) if !error.is_connect() && !error.is_builder())
     }
 }
 
-/// Sends a request, and follows redirects. `sent` counts the bytes of its body that the connection has taken.
+/// Sends a request and follows redirects. `sent` counts the body bytes passed to the connection.
 ///
-/// The client must not follow them itself: it restores the login when another host redirects to itself.
+/// The HTTP client must not follow redirects itself, because it restores the credentials when another host
+/// redirects to itself.
 pub async fn execute(
     http: &Client,
     mut request: Request,
@@ -69,16 +71,16 @@ pub async fn execute(
         // A streamed body cannot be sent again.
         let copy = request.try_clone();
         let response = execute_once(http, request, sent).await?;
-        match copy.and_then(|copy| redirected(copy, &response)) {
+        match copy.and_then(|copy| redirect_request(copy, &response)) {
             Some(next) => request = next,
             None => return Ok(response),
         }
     }
-    Err(ExchangeError::Redirects)
+    Err(ExchangeError::TooManyRedirects)
 }
 
-/// The request that follows this response, if it is a redirect. Another origin gets no credentials.
-fn redirected(mut request: Request, response: &Response) -> Option<Request> {
+/// Returns the next request if `response` is a redirect. Credentials are never sent to another origin.
+fn redirect_request(mut request: Request, response: &Response) -> Option<Request> {
     let target = request.url().join(response.headers().get(LOCATION)?.to_str().ok()?).ok()?;
     match response.status().as_u16() {
         303 if request.method() != Method::HEAD => {
@@ -91,7 +93,7 @@ fn redirected(mut request: Request, response: &Response) -> Option<Request> {
     }
     if target.origin() != request.url().origin() {
         request.headers_mut().remove(AUTHORIZATION);
-        // A form for a token service holds a refresh token.
+        // The form sent to a token service contains a refresh token.
         let is_empty = request.body().and_then(|body| body.as_bytes()).is_none_or(<[u8]>::is_empty);
         if request.method() == Method::POST && !is_empty {
             return None;
@@ -103,26 +105,28 @@ fn redirected(mut request: Request, response: &Response) -> Option<Request> {
 
 async fn execute_once(http: &Client, request: Request, sent: &AtomicU64) -> Result<Response, ExchangeError> {
     let mut response = std::pin::pin!(http.execute(request));
-    let mut silent_periods = 0;
+    let mut idle_periods = 0;
     loop {
         let before = sent.load(Relaxed);
-        if let Ok(response) = timeout(SILENCE_MAX, &mut response).await {
+        if let Ok(response) = timeout(IDLE_TIMEOUT, &mut response).await {
             return Ok(response?);
         }
-        silent_periods = if sent.load(Relaxed) == before { silent_periods + 1 } else { 0 };
-        if silent_periods >= if before > 0 { AFTER_UPLOAD } else { 1 } {
-            return Err(ExchangeError::Silent(SILENCE_MAX * silent_periods));
+        idle_periods = if sent.load(Relaxed) == before { idle_periods + 1 } else { 0 };
+        if idle_periods >= if before > 0 { UPLOAD_TIMEOUT_FACTOR } else { 1 } {
+            return Err(ExchangeError::IdleTimeout(IDLE_TIMEOUT * idle_periods));
         }
     }
 }
 
-/// The next chunk of a body.
+/// Reads the next chunk of a body, subject to the idle timeout.
 pub async fn chunk(response: &mut Response) -> Result<Option<Bytes>, ExchangeError> {
-    Ok(timeout(SILENCE_MAX, response.chunk()).await.map_err(|_| ExchangeError::Silent(SILENCE_MAX))??)
+    Ok(timeout(IDLE_TIMEOUT, response.chunk())
+        .await
+        .map_err(|_| ExchangeError::IdleTimeout(IDLE_TIMEOUT))??)
 }
 
-/// A whole body. None if it has more than `max` bytes.
-pub async fn read_whole(mut response: Response, max: usize) -> Result<Option<Vec<u8>>, ExchangeError> {
+/// Reads a whole body. Returns `None` if it exceeds `max` bytes.
+pub async fn read_body(mut response: Response, max: usize) -> Result<Option<Vec<u8>>, ExchangeError> {
     let mut body = Vec::new();
     while let Some(chunk) = chunk(&mut response).await? {
         if body.len() + chunk.len() > max {

@@ -1,5 +1,5 @@
-//! Manifests of images: what an image in a registry is, and the one that a component gets. Its form is
-//! the layout that the tools of WebAssembly agree on (`application/vnd.wasm.config.v0+json`).
+//! OCI image manifests: finds the component in an image, and builds the manifest for a component. The layout
+//! is the common one for WebAssembly artifacts (`application/vnd.wasm.config.v0+json`).
 
 use super::super::interfaces::{self, Interfaces};
 use super::super::reference::Reference;
@@ -10,30 +10,31 @@ use orbweave_model::limit;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// The manifest of one image.
-pub const IMAGE: &str = "application/vnd.oci.image.manifest.v1+json";
-/// All manifests that are understood, if only to say what they are.
-pub const MANIFESTS: &str = "application/vnd.oci.image.manifest.v1+json, application/vnd.oci.image.index.v1+json, \
+/// Media type of an image manifest.
+pub const IMAGE_MEDIA_TYPE: &str = "application/vnd.oci.image.manifest.v1+json";
+/// All accepted manifest media types. Some are accepted only so that an error can identify them.
+pub const ACCEPTED_MEDIA_TYPES: &str = "application/vnd.oci.image.manifest.v1+json, application/vnd.oci.image.index.v1+json, \
      application/vnd.docker.distribution.manifest.v2+json, application/vnd.docker.distribution.manifest.list.v2+json";
-/// The configuration of a component.
+/// Media type of a component's configuration.
 const WASM_CONFIG: &str = "application/vnd.wasm.config.v0+json";
-/// A layer that is a component or a module.
+/// Media type of a layer that contains a component or a module.
 const WASM_LAYER: &str = "application/wasm";
-/// The same as older tools and runwasi call it.
+/// Media types that older tools and runwasi use for WebAssembly layers.
 const OTHER_WASM_LAYERS: &[&str] = &[
     "application/vnd.module.wasm.content.layer.v1+wasm",
     "application/vnd.wasm.content.layer.v1+wasm",
     "application/vnd.bytecodealliance.wasm.component.layer.v0+wasm",
     "application/vnd.w3c.wasm.module.v1+wasm",
 ];
-/// Types that say nothing about a file. `oras push` uses the first by default, although it sends no archive.
+/// Generic media types that do not identify a layer's contents. `oras push` uses the first by default,
+/// although it sends no archive.
 const UNTYPED_LAYERS: &[&str] = &["application/vnd.oci.image.layer.v1.tar", "application/octet-stream"];
-/// The name that a layer has as a file.
+/// Annotation with a layer's file name.
 const TITLE: &str = "org.opencontainers.image.title";
-/// Who made it.
+/// Annotation with an image's authors.
 const AUTHORS: &str = "org.opencontainers.image.authors";
-/// Custom sections in which a component tells of itself, and the annotation that says the same.
-const TELLING: &[(&str, &str)] = &[
+/// A component's metadata sections, each with the annotation that it maps to.
+const METADATA_ANNOTATIONS: &[(&str, &str)] = &[
     ("authors", AUTHORS),
     ("description", "org.opencontainers.image.description"),
     ("homepage", "org.opencontainers.image.url"),
@@ -42,12 +43,12 @@ const TELLING: &[(&str, &str)] = &[
     ("source", "org.opencontainers.image.source"),
     ("version", "org.opencontainers.image.version"),
 ];
-/// What one such section may have to be repeated.
-const TELLING_BYTES_MAX: usize = 4 << 10;
-/// Platforms or layers that a message names.
-const NAMED_MAX: usize = 6;
+/// Maximum size of a metadata section that is copied into an annotation.
+const METADATA_BYTES_MAX: usize = 4 << 10;
+/// Maximum number of platforms or layers listed in a message.
+const LISTED_MAX: usize = 6;
 
-/// A manifest, of an image or of an index of images.
+/// An image manifest or an image index.
 #[derive(Debug, Default, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Manifest {
@@ -58,22 +59,22 @@ pub struct Manifest {
     config: Option<Descriptor>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     layers: Vec<Descriptor>,
-    /// Of an index: its images.
+    /// The images of an index. Empty for an image manifest.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     manifests: Vec<Descriptor>,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     annotations: BTreeMap<String, String>,
 }
 
-/// Names some bytes in a registry.
+/// An OCI descriptor, which identifies content in a registry.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Descriptor {
-    /// What they are.
+    /// The media type of the content.
     pub media_type: String,
-    /// Their digest.
+    /// The digest of the content.
     pub digest: String,
-    /// How many.
+    /// The size of the content, in bytes.
     pub size: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
     platform: Option<Platform>,
@@ -89,18 +90,18 @@ struct Platform {
 }
 
 impl Descriptor {
-    fn of(media_type: &str, bytes: &[u8]) -> Self {
+    fn for_content(media_type: &str, bytes: &[u8]) -> Self {
         let size = bytes.len() as u64;
         Self { media_type: media_type.to_owned(), digest: digest(bytes), size, ..Self::default() }
     }
 
     fn is_wasm(&self) -> bool {
         let kind = self.media_type.as_str();
-        let is_named =
+        let has_wasm_extension =
             self.annotations.get(TITLE).is_some_and(|title| title.to_lowercase().ends_with(".wasm"));
         kind == WASM_LAYER
             || OTHER_WASM_LAYERS.contains(&kind)
-            || (is_named && UNTYPED_LAYERS.contains(&kind))
+            || (has_wasm_extension && UNTYPED_LAYERS.contains(&kind))
     }
 
     fn architecture(&self) -> Option<&str> {
@@ -113,7 +114,7 @@ impl Descriptor {
 }
 
 impl Manifest {
-    /// Of an index: its one image for WebAssembly, or else its only image.
+    /// Returns an index's only WebAssembly image or, if it has none, its only image.
     pub fn only_image(&self) -> Option<&Descriptor> {
         let has_wasm = self.manifests.iter().any(Descriptor::is_for_wasm);
         // Attestations have the architecture `unknown`.
@@ -124,73 +125,75 @@ impl Manifest {
         images.next().filter(|_| images.next().is_none())
     }
 
-    /// A note on the layers beside the component, if there are any.
-    pub fn left_out(&self, reference: &Reference, component: &Descriptor) -> Option<String> {
+    /// Returns a note that lists the layers other than the component, if there are any.
+    pub fn ignored_layers_note(&self, reference: &Reference, component: &Descriptor) -> Option<String> {
         let others = self.layers.iter().filter(|layer| *layer != component);
         let name = |layer: &Descriptor| printable(layer.annotations.get(TITLE).unwrap_or(&layer.media_type));
-        let names: Vec<String> = others.clone().take(NAMED_MAX).map(name).collect();
+        let names: Vec<String> = others.clone().take(LISTED_MAX).map(name).collect();
         (!names.is_empty()).then(|| {
             format!(
-                "Only the component of {reference} is used. Other layers ({}) are left out: {}. To give it files, \
-                 use `uses.files` in the manifest",
+                "Only the component of {reference} is used. Other layers ({}) are ignored: {}. To give it \
+                 files, use `uses.files` in the manifest",
                 others.count(),
                 names.join(", ")
             )
         })
     }
 
-    /// The layer that holds the component; or what the image is instead.
+    /// Returns the layer that contains the component, or an error that describes the image's actual contents.
     pub fn component(&self, reference: &Reference) -> Result<&Descriptor, Failure> {
         let push = format!("push the component itself: `orbweave push main.wasm {reference}`");
         if !self.manifests.is_empty() {
-            return Err(self.index(reference, &push));
+            return Err(self.index_failure(reference, &push));
         }
         let config = self.config.as_ref().map(|config| config.media_type.as_str()).unwrap_or_default();
         let mut found = self.layers.iter().filter(|layer| layer.is_wasm());
         let (Some(layer), None) = (found.next(), found.next()) else {
-            let what = match self.layers.iter().filter(|layer| layer.is_wasm()).count() {
+            let problem = match self.layers.iter().filter(|layer| layer.is_wasm()).count() {
                 0 if is_container(config) => "is a container image, not a component".to_owned(),
-                0 => format!("holds no component, but {}", self.contents(config)),
-                several => format!("holds {several} components, and one can run"),
+                0 => format!("contains no component; it contains {}", self.format_media_types(config)),
+                several => format!("contains {several} components, but only one is allowed"),
             };
-            return Err(Failure::new(format!("{reference} {what}")).fix(push));
+            return Err(Failure::new(format!("{reference} {problem}")).fix(push));
         };
         if layer.size > limit::COMPONENT_BYTES_MAX {
             let (size, max) = (words::bytes(layer.size), words::bytes(limit::COMPONENT_BYTES_MAX));
             return Err(Failure::new(format!(
-                "{reference} has {size}, more than the {max} that a component may have"
+                "{reference} is {size}, which exceeds the component size limit of {max}"
             ))
             .fix("leave debug information out of the build, or split the component"));
         }
         Ok(layer)
     }
 
-    fn index(&self, reference: &Reference, push: &str) -> Failure {
+    fn index_failure(&self, reference: &Reference, push_fix: &str) -> Failure {
         let platform = |image: &Descriptor| {
             let Platform { os, architecture } = image.platform.clone()?;
             Some(printable(&format!("{os}/{architecture}")))
         };
-        let named: Vec<String> = self.manifests.iter().filter_map(platform).take(NAMED_MAX).collect();
+        let platforms: Vec<String> = self.manifests.iter().filter_map(platform).take(LISTED_MAX).collect();
         let failure = Failure::new(format!(
-            "{reference} is no component, but an index of {} images ({})",
+            "{reference} is not a component, but an index of {} images ({})",
             self.manifests.len(),
-            named.join(", ")
+            platforms.join(", ")
         ));
         match self.manifests.iter().find(|image| image.is_for_wasm()) {
-            Some(image) => failure
-                .fix(format!("name one by its digest, such as {}", reference.at(&printable(&image.digest)))),
-            None => failure.fix(push),
+            Some(image) => failure.fix(format!(
+                "select one by its digest, such as {}",
+                reference.at(&printable(&image.digest))
+            )),
+            None => failure.fix(push_fix),
         }
     }
 
-    fn contents(&self, config: &str) -> String {
+    fn format_media_types(&self, config: &str) -> String {
         let layers = self.layers.iter().map(|layer| layer.media_type.as_str());
         let types: Vec<&str> =
             std::iter::once(config).chain(layers).filter(|name| !name.is_empty()).collect();
         if types.is_empty() { "nothing".to_owned() } else { printable(&types.join(", ")) }
     }
 
-    /// As it is sent and as it is known by its digest.
+    /// Serializes the manifest to the bytes that are uploaded and that determine its digest.
     pub fn to_json(&self) -> Vec<u8> {
         serde_json::to_vec(self).unwrap_or_default()
     }
@@ -201,11 +204,12 @@ fn is_container(config: &str) -> bool {
         .contains(&config)
 }
 
-/// What a component's image says of it. The same component and annotations give the same image.
+/// The configuration and manifest of a component's image. The same component and annotations always produce
+/// the same image.
 pub struct Described {
-    /// The configuration.
+    /// The image configuration, as JSON.
     pub config: Vec<u8>,
-    /// The manifest, which names the configuration and the component.
+    /// The manifest, which references the configuration and the component.
     pub manifest: Manifest,
 }
 
@@ -228,15 +232,20 @@ struct ConfigInterfaces<'a> {
 }
 
 impl Described {
-    /// Describes a component whose file has this name. Annotations that are given go before what the
-    /// component says of itself.
-    pub fn of(component: &[u8], interfaces: &Interfaces, title: &str, given: &[(String, String)]) -> Self {
-        let mut layer = Descriptor::of(WASM_LAYER, component);
+    /// Builds the image metadata for a component with the file name `title`. The given `overrides` take
+    /// precedence over annotations from the component's own metadata.
+    pub fn of(
+        component: &[u8],
+        interfaces: &Interfaces,
+        title: &str,
+        overrides: &[(String, String)],
+    ) -> Self {
+        let mut layer = Descriptor::for_content(WASM_LAYER, component);
         layer.annotations.insert(TITLE.to_owned(), title.to_owned());
-        let mut annotations = telling(component);
-        annotations.extend(given.iter().cloned());
+        let mut annotations = metadata_annotations(component);
+        annotations.extend(overrides.iter().cloned());
         let config = Config {
-            // Required, and not to differ from one push to the next.
+            // This field is required. A constant keeps pushes reproducible.
             created: "1970-01-01T00:00:00Z",
             author: annotations.get(AUTHORS).map(String::as_str),
             architecture: "wasm",
@@ -251,8 +260,8 @@ impl Described {
         let config = serde_json::to_vec(&config).unwrap_or_default();
         let manifest = Manifest {
             schema_version: 2,
-            media_type: Some(IMAGE.to_owned()),
-            config: Some(Descriptor::of(WASM_CONFIG, &config)),
+            media_type: Some(IMAGE_MEDIA_TYPE.to_owned()),
+            config: Some(Descriptor::for_content(WASM_CONFIG, &config)),
             layers: vec![layer],
             manifests: Vec::new(),
             annotations,
@@ -261,11 +270,11 @@ impl Described {
     }
 }
 
-/// What a component tells of itself in custom sections.
-fn telling(component: &[u8]) -> BTreeMap<String, String> {
+/// Returns the annotations derived from a component's metadata sections.
+fn metadata_annotations(component: &[u8]) -> BTreeMap<String, String> {
     let annotation = |(name, data): (&str, &[u8])| {
-        let (_, key) = TELLING.iter().find(|(section, _)| *section == name)?;
-        let text = std::str::from_utf8(data).ok().filter(|text| text.len() <= TELLING_BYTES_MAX)?;
+        let (_, key) = METADATA_ANNOTATIONS.iter().find(|(section, _)| *section == name)?;
+        let text = std::str::from_utf8(data).ok().filter(|text| text.len() <= METADATA_BYTES_MAX)?;
         Some(((*key).to_owned(), text.to_owned()))
     };
     interfaces::custom_sections(component).into_iter().filter_map(annotation).collect()
@@ -281,7 +290,7 @@ mod tests {
         {"digest": "sha256:a", "platform": {"os": "linux", "architecture": "amd64"}},
         {"digest": "sha256:b", "platform": {"os": "wasip1", "architecture": "wasm"}}]}"#;
 
-    fn judged(json: &str) -> String {
+    fn digest_or_error(json: &str) -> String {
         let manifest: Manifest = serde_json::from_str(json).unwrap();
         let reference = "localhost:5000/app:1".parse().unwrap();
         match manifest.component(&reference) {
@@ -291,25 +300,36 @@ mod tests {
     }
 
     #[test]
-    fn an_image_is_named_as_what_it_is() {
-        assert!(judged(CONTAINER).contains("localhost:5000/app:1 is a container image, not a component"));
-        let index = judged(INDEX);
+    fn errors_identify_the_kind_of_image() {
+        assert!(
+            digest_or_error(CONTAINER).contains("localhost:5000/app:1 is a container image, not a component")
+        );
+        let index = digest_or_error(INDEX);
         assert!(index.contains("an index of 2 images (linux/amd64, wasip1/wasm)"), "{index}");
         assert!(index.contains("localhost:5000/app@sha256:b"), "{index}");
         let chart = r#"{"config": {"mediaType": "application/vnd.cncf.helm.config.v1+json"}}"#;
-        assert!(judged(chart).contains("holds no component, but application/vnd.cncf.helm.config.v1+json"));
-        assert!(judged("{}").contains("holds no component, but nothing"));
+        assert!(
+            digest_or_error(chart)
+                .contains("contains no component; it contains application/vnd.cncf.helm.config.v1+json")
+        );
+        assert!(digest_or_error("{}").contains("contains no component; it contains nothing"));
         for layer in [&[WASM_LAYER], OTHER_WASM_LAYERS].concat() {
             let one = format!(r#"{{"mediaType": "{layer}", "digest": "sha256:c", "size": 7}}"#);
-            assert_eq!(judged(&format!(r#"{{"layers": [{one}]}}"#)), "sha256:c");
-            assert!(judged(&format!(r#"{{"layers": [{one}, {one}]}}"#)).contains("holds 2 components"));
+            assert_eq!(digest_or_error(&format!(r#"{{"layers": [{one}]}}"#)), "sha256:c");
+            assert!(
+                digest_or_error(&format!(r#"{{"layers": [{one}, {one}]}}"#))
+                    .contains("contains 2 components")
+            );
             let large = one.replace('7', "268435457");
-            assert!(judged(&format!(r#"{{"layers": [{large}]}}"#)).contains("more than the 256.0 MiB"));
+            assert!(
+                digest_or_error(&format!(r#"{{"layers": [{large}]}}"#))
+                    .contains("exceeds the component size limit of 256.0 MiB")
+            );
         }
     }
 
     #[test]
-    fn an_index_leads_to_its_one_image_for_webassembly() {
+    fn an_index_resolves_to_its_only_webassembly_image() {
         let chosen = |architectures: &[&str]| {
             let image =
                 |name: &&str| serde_json::json!({ "digest": name, "platform": { "architecture": name } });
@@ -323,7 +343,7 @@ mod tests {
     }
 
     #[test]
-    fn the_same_component_gives_the_same_image_and_says_what_it_says_itself() {
+    fn an_image_is_reproducible_and_includes_the_component_metadata() {
         // A component with one custom section, `licenses`.
         let component = b"\0asm\x0d\0\x01\0\x00\x0c\x08licensesMIT";
         let interfaces = Interfaces { imports: vec!["a:b/c".into()], exports: vec!["d:e/f".into()] };

@@ -1,10 +1,9 @@
-//! Registries of images, by the distribution specification of the Open Container Initiative
-//! (`/v2/…`): what `orbweave` reads components from and pushes them to. Only the command line talks to
-//! them; the mesh carries components itself.
+//! A client for image registries that implement the OCI distribution specification (`/v2/…`), used to pull
+//! and push components. Only the command line contacts registries; the mesh distributes components itself.
 //!
-//! Whatever a registry sends has a bound and is checked against its digest.
+//! All data from a registry is limited in size and verified against its digest.
 
-mod access;
+mod auth;
 mod exchange;
 mod image;
 mod pull;
@@ -20,8 +19,8 @@ pub use push::{Pushed, push};
 
 use super::reference::Reference;
 use crate::words;
-use access::Access;
-use exchange::{ExchangeError, read_whole};
+use auth::RegistryAuth;
+use exchange::{ExchangeError, read_body};
 use orbweave_failure::Failure;
 use reqwest::header::{AUTHORIZATION, HeaderValue};
 use reqwest::{Client, RequestBuilder, Response, StatusCode, Url};
@@ -32,63 +31,64 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::{Duration, SystemTime};
 
-/// Until a connection stands.
+/// Timeout for establishing a connection.
 const CONNECT_TIME_MAX: Duration = Duration::from_secs(10);
-/// What a registry says of an error.
+/// Maximum size of an error response that is read from a registry.
 const REASON_BYTES_MAX: usize = 16 << 10;
-/// What is shown of that.
+/// Maximum number of characters of a registry's text that are shown to the user.
 const REASON_CHARS_SHOWN: usize = 200;
 
-/// Registries that speak plain HTTP though they are not on this machine.
+/// Non-local registries that are contacted over plain HTTP.
 #[derive(Debug, Clone, Default)]
 pub struct PlainHttp(pub Vec<String>);
 
-/// One image's registry, asked for one purpose.
+/// A registry client for pulling or pushing one image.
 struct Registry {
     http: Client,
     base: Url,
     reference: Reference,
-    access: Access,
+    auth: RegistryAuth,
     authorization: Option<HeaderValue>,
-    /// It is on this machine, and has not shown yet whether it uses TLS.
+    /// Whether the registry is local and has not yet been probed for TLS.
     may_use_tls: bool,
-    /// The bytes of the current upload that the connection has taken.
-    sent: Arc<AtomicU64>,
+    /// Number of bytes of the current upload that have been passed to the connection.
+    bytes_sent: Arc<AtomicU64>,
 }
 
 impl Registry {
-    fn open(reference: &Reference, plain: &PlainHttp, may_push: bool) -> Result<Self, Failure> {
+    fn open(reference: &Reference, plain_http: &PlainHttp, may_push: bool) -> Result<Self, Failure> {
         let is_local = reference.is_on_loopback();
-        let is_plain = is_local || plain.0.contains(&reference.registry);
+        let is_plain = is_local || plain_http.0.contains(&reference.registry);
         let scheme = if is_plain { "http" } else { "https" };
         let mut http = Client::builder()
             .user_agent(concat!("orbweave/", env!("CARGO_PKG_VERSION")))
             .connect_timeout(CONNECT_TIME_MAX)
             .redirect(reqwest::redirect::Policy::none())
-            // Neither a redirection nor the place where tokens are given may fall back to plain HTTP.
+            // Neither redirects nor the token service may downgrade to plain HTTP.
             .https_only(!is_plain);
         if is_local {
             http = http.no_proxy();
         }
-        let unusable = |e: &dyn Display| Failure::new(format!("{reference} cannot be asked for: {e}"));
+        let unusable =
+            |e: &dyn Display| Failure::new(format!("cannot create a request for {reference}: {e}"));
         Ok(Self {
             http: http.build().map_err(|e| unusable(&e))?,
             base: Url::parse(&format!("{scheme}://{}/v2/{}/", reference.endpoint(), reference.repository))
                 .map_err(|e| unusable(&e))?,
-            access: Access::to(reference, may_push),
+            auth: RegistryAuth::new(reference, may_push),
             reference: reference.clone(),
             authorization: None,
-            may_use_tls: is_local && !plain.0.contains(&reference.registry),
-            sent: Arc::default(),
+            may_use_tls: is_local && !plain_http.0.contains(&reference.registry),
+            bytes_sent: Arc::default(),
         })
     }
 
-    /// A place below the image's name, such as `manifests/1.2`.
+    /// Returns the URL of a path within the repository, such as `manifests/1.2`.
     fn url(&self, path: &str) -> Result<Url, Failure> {
-        self.base.join(path).map_err(|e| self.broken(&e))
+        self.base.join(path).map_err(|e| self.invalid_response_failure(&e))
     }
 
-    /// Sends a request that can be repeated, and retries while the registry is busy.
+    /// Sends an idempotent request, retrying while the registry is busy.
     async fn send(
         &mut self,
         path: &str,
@@ -97,34 +97,35 @@ impl Registry {
         let mut retries = Retries::default();
         loop {
             let outcome = self.send_authorized(self.url(path)?, &request).await?;
-            if let Some(response) = self.settle(outcome, &mut retries).await? {
+            if let Some(response) = self.finish_or_back_off(outcome, &mut retries).await? {
                 return Ok(response);
             }
         }
     }
 
-    /// The response if it is final. Otherwise it waits until the next attempt is due.
-    async fn settle(
+    /// Returns the response if it is final. Otherwise waits until the next attempt is due and returns `None`.
+    async fn finish_or_back_off(
         &self,
         outcome: Result<Response, ExchangeError>,
         retries: &mut Retries,
     ) -> Result<Option<Response>, Failure> {
-        let (pause, why) = match outcome {
+        let (delay, why) = match outcome {
             Ok(response) => match retries.after_response(response.status(), response.headers()) {
-                Some(pause) => (pause, response.status().to_string()),
+                Some(delay) => (delay, response.status().to_string()),
                 None => return Ok(Some(response)),
             },
             Err(error) => match retries.after_interruption().filter(|_| error.is_interruption()) {
-                Some(pause) => (pause, error.to_string()),
-                None => return Err(self.unreachable(&error)),
+                Some(delay) => (delay, error.to_string()),
+                None => return Err(self.connection_failure(&error)),
             },
         };
-        words::note(&format!("{}: {why}; retrying in {:.1} s", self.reference.registry, pause.as_secs_f64()));
-        tokio::time::sleep(pause).await;
+        words::note(&format!("{}: {why}; retrying in {:.1} s", self.reference.registry, delay.as_secs_f64()));
+        tokio::time::sleep(delay).await;
         Ok(None)
     }
 
-    /// Sends a request, and again with a login if the registry itself asks for one.
+    /// Sends a request, and repeats it with credentials if the registry itself responds with an
+    /// authentication challenge.
     async fn send_authorized(
         &mut self,
         mut url: Url,
@@ -135,8 +136,9 @@ impl Registry {
         let is_rejected = |response: &Response| response.status() == StatusCode::BAD_REQUEST;
         if std::mem::take(&mut self.may_use_tls) && outcome.as_ref().ok().is_none_or(is_rejected) {
             let secure = |url: &Url| Url::parse(&url.as_str().replacen("http", "https", 1));
-            let (base, secure_url) =
-                secure(&self.base).and_then(|base| Ok((base, secure(&url)?))).map_err(|e| self.broken(&e))?;
+            let (base, secure_url) = secure(&self.base)
+                .and_then(|base| Ok((base, secure(&url)?)))
+                .map_err(|e| self.invalid_response_failure(&e))?;
             let second = self.send_once(request(&self.http, secure_url.clone())).await;
             if second
                 .as_ref()
@@ -150,14 +152,14 @@ impl Registry {
             response.status() == StatusCode::UNAUTHORIZED && self.redirected_to(response).is_none()
         };
         let Some(challenge) = outcome.as_ref().ok().filter(is_challenge) else { return Ok(outcome) };
-        self.authorization = self.access.grant(&self.http, challenge.headers()).await?;
+        self.authorization = self.auth.authorize(&self.http, challenge.headers()).await?;
         if self.authorization.is_none() {
             return Ok(outcome);
         }
         Ok(self.send_once(request(&self.http, url)).await)
     }
 
-    /// The origin of a response, if that is not the registry's.
+    /// Returns the origin of a response if it is not the registry's.
     fn redirected_to(&self, response: &Response) -> Option<String> {
         let origin = response.url().origin();
         (origin != self.base.origin()).then(|| origin.ascii_serialization())
@@ -170,71 +172,66 @@ impl Registry {
         if let Some(authorization) = self.authorization.as_ref().filter(|_| is_registry) {
             request.headers_mut().insert(AUTHORIZATION, authorization.clone());
         }
-        self.sent.store(0, std::sync::atomic::Ordering::Relaxed);
-        exchange::execute(&self.http, request, &self.sent).await
+        self.bytes_sent.store(0, std::sync::atomic::Ordering::Relaxed);
+        exchange::execute(&self.http, request, &self.bytes_sent).await
     }
 
-    fn broken(&self, why: &dyn Display) -> Failure {
-        Failure::new(format!(
-            "the registry {} gave an answer that makes no sense: {why}",
-            self.reference.registry
-        ))
-        .fix("check the name of the registry")
+    fn invalid_response_failure(&self, why: &dyn Display) -> Failure {
+        Failure::new(format!("the registry {} sent an invalid response: {why}", self.reference.registry))
+            .fix("check the name of the registry")
     }
 
-    fn unreachable(&self, error: &ExchangeError) -> Failure {
+    fn connection_failure(&self, error: &ExchangeError) -> Failure {
         let registry = &self.reference.registry;
         let why = error.to_string();
         let is_plain = self.base.scheme() == "http";
-        let failure = Failure::new(format!("the registry {registry} cannot be asked: {why}"));
+        let failure = Failure::new(format!("cannot reach the registry {registry}: {why}"));
         let is_tls = error.tls_failure().is_some();
         match (error.is_timeout(), is_tls && !is_plain) {
             (true, _) => failure.fix("try again, or check the network and the name of the registry"),
             (_, true) => failure.fix(format!(
-                "if it speaks plain HTTP, say --plain-http {registry}; if its certificate is your own, \
-                 name that in SSL_CERT_FILE"
+                "if it uses plain HTTP, pass --plain-http {registry}; if it uses your own certificate, set \
+                 SSL_CERT_FILE to that certificate"
             )),
-            _ => failure.fix("start it, or correct its name"),
+            _ => failure.fix("start the registry, or correct its name"),
         }
     }
 
-    /// What the registry refused, with what to do.
-    async fn refused(&self, doing: &str, answer: Response) -> Failure {
-        let (status, registry) = (answer.status(), &self.reference.registry);
-        let (pause, host) =
-            (retry::requested_pause(answer.headers(), SystemTime::now()), self.redirected_to(&answer));
-        let reason = reason(answer).await;
+    /// Converts an error response from the registry into a failure with a suggested fix.
+    async fn rejection_failure(&self, action: &str, response: Response) -> Failure {
+        let (status, registry) = (response.status(), &self.reference.registry);
+        let (delay, host) =
+            (retry::retry_after(response.headers(), SystemTime::now()), self.redirected_to(&response));
+        let reason = read_error_message(response).await;
         if let Some(host) = host {
-            return Failure::new(format!("{registry} redirects to {host}, which refuses {doing}: {reason}"))
+            return Failure::new(format!("{registry} redirects to {host}, which refuses {action}: {reason}"))
                 .fix("check the registry's storage; your login is never sent to another host");
         }
-        let failure = Failure::new(format!("{registry} refuses {doing}: {reason}"));
-        let wait = pause.map_or("wait".to_owned(), |pause| format!("wait {} s", pause.as_secs()));
+        let failure = Failure::new(format!("{registry} refuses {action}: {reason}"));
+        let wait = delay.map_or("wait".to_owned(), |delay| format!("wait {} s", delay.as_secs()));
         match status {
-            StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => {
-                failure.fix(self.access.how_to_log_in(registry))
-            }
+            StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => failure.fix(self.auth.login_fix(registry)),
             StatusCode::TOO_MANY_REQUESTS => {
-                failure.fix(format!("{wait}, or log in: {}", self.access.how_to_log_in(registry)))
+                failure.fix(format!("{wait}, or log in: {}", self.auth.login_fix(registry)))
             }
             _ if status.is_server_error() => failure.fix(format!("{wait}, and try again")),
-            _ => failure.fix("check the name of the image, and whether the registry is in order"),
+            _ => failure.fix("check the name of the image, and whether the registry is working"),
         }
     }
 }
 
-/// The digest by which a registry knows these bytes.
+/// Returns the SHA-256 digest of `bytes` in the registry's format.
 fn digest(bytes: &[u8]) -> String {
     format!("sha256:{}", data_encoding::HEXLOWER.encode(&Sha256::digest(bytes)))
 }
 
-/// Why a registry refuses, in its own words as far as they can be shown.
-async fn reason(answer: Response) -> String {
-    let status = answer.status();
-    let body = read_whole(answer, REASON_BYTES_MAX).await.ok().flatten().unwrap_or_default();
-    let told = serde_json::from_slice::<serde_json::Value>(&body).ok();
-    let message = told.as_ref().and_then(|told| {
-        let error = told.pointer("/errors/0")?;
+/// Returns the sanitized error message from a registry's response, with its status.
+async fn read_error_message(response: Response) -> String {
+    let status = response.status();
+    let body = read_body(response, REASON_BYTES_MAX).await.ok().flatten().unwrap_or_default();
+    let json = serde_json::from_slice::<serde_json::Value>(&body).ok();
+    let message = json.as_ref().and_then(|json| {
+        let error = json.pointer("/errors/0")?;
         let text = |field| error.get(field).and_then(|text| text.as_str()).filter(|text| !text.is_empty());
         text("message").or_else(|| text("code"))
     });
@@ -244,13 +241,13 @@ async fn reason(answer: Response) -> String {
     }
 }
 
-/// A text from outside without what could steer a terminal, and not too long.
+/// Truncates untrusted text and removes control characters, so that it is safe to print to a terminal.
 fn printable(text: &str) -> String {
     text.chars().filter(|c| !c.is_control()).take(REASON_CHARS_SHOWN).collect()
 }
 
-/// The cause of an error that says least of where it was noticed.
-fn innermost(error: &dyn std::error::Error) -> String {
+/// Returns the message of an error's root cause.
+fn root_cause(error: &dyn std::error::Error) -> String {
     let mut cause = error;
     while let Some(next) = cause.source() {
         cause = next;

@@ -1,11 +1,11 @@
-//! Reads a component from a registry.
+//! Pulls a component from a registry.
 
 use super::super::reference::{Reference, is_digest};
 use super::exchange::{self, ExchangeError};
-use super::image::{Descriptor, MANIFESTS, Manifest};
+use super::image::{ACCEPTED_MEDIA_TYPES, Descriptor, Manifest};
 use super::retry::Retries;
 use super::transfer::Transfer;
-use super::{PlainHttp, Registry, digest, printable, read_whole};
+use super::{PlainHttp, Registry, digest, printable, read_body};
 use crate::words;
 use bytes::Bytes;
 use orbweave_failure::Failure;
@@ -13,20 +13,20 @@ use reqwest::header::ACCEPT;
 use reqwest::{Client, Response, StatusCode};
 use serde::Deserialize;
 
-/// A manifest: what registries must take at least.
+/// Maximum size of a manifest. Registries must accept at least this size.
 const MANIFEST_BYTES_MAX: usize = 4 << 20;
-/// A list of tags that is looked at to help with a wrong one.
+/// Maximum size of the tag list that is fetched to suggest alternatives for an unknown tag.
 const TAGS_BYTES_MAX: usize = 1 << 20;
-/// Indexes that may lead to an image, one within the other.
+/// Maximum number of nested indexes that are followed to find an image.
 const INDEXES_MAX: usize = 3;
-/// Tags that an error names.
-const TAGS_NAMED_MAX: usize = 10;
+/// Maximum number of tags listed in an error.
+const LISTED_TAGS_MAX: usize = 10;
 
-/// A component that a registry had.
+/// A component pulled from a registry.
 pub struct Pulled {
-    /// Its bytes, which have the digest that the image names.
+    /// The component's binary, verified against the digest in the manifest.
     pub bytes: Bytes,
-    /// The digest of the image: what its tag meant.
+    /// The image digest that the reference resolved to.
     pub digest: String,
 }
 
@@ -35,72 +35,82 @@ struct Tags {
     tags: Option<Vec<String>>,
 }
 
-/// Reads the component of an image.
-pub async fn pull(reference: &Reference, plain: &PlainHttp) -> Result<Pulled, Failure> {
-    let mut registry = Registry::open(reference, plain, false)?;
-    let (mut manifest, digest) = registry.manifest(reference.version()).await?;
+/// Pulls the component of an image.
+pub async fn pull(reference: &Reference, plain_http: &PlainHttp) -> Result<Pulled, Failure> {
+    let mut registry = Registry::open(reference, plain_http, false)?;
+    let (mut manifest, digest) = registry.fetch_manifest(reference.version()).await?;
     for _ in 0..INDEXES_MAX {
         let Some(image) = manifest.only_image() else { break };
-        manifest = registry.manifest(registry.digest_of(image)?).await?.0;
+        manifest = registry.fetch_manifest(registry.validated_digest(image)?).await?.0;
     }
     let layer = manifest.component(reference)?;
-    let bytes = registry.layer(layer).await?;
-    manifest.left_out(reference, layer).iter().for_each(|note| words::note(note));
+    let bytes = registry.fetch_layer(layer).await?;
+    manifest.ignored_layers_note(reference, layer).iter().for_each(|note| words::note(note));
     Ok(Pulled { bytes, digest })
 }
 
 impl Registry {
-    /// The manifest with this tag or digest, and its digest.
-    async fn manifest(&mut self, version: &str) -> Result<(Manifest, String), Failure> {
-        let get = |http: &Client, url| http.get(url).header(ACCEPT, MANIFESTS);
-        let answer = self.send(&format!("manifests/{version}"), get).await?;
+    /// Fetches the manifest with the given tag or digest, and returns it with its digest.
+    async fn fetch_manifest(&mut self, version: &str) -> Result<(Manifest, String), Failure> {
+        let get = |http: &Client, url| http.get(url).header(ACCEPT, ACCEPTED_MEDIA_TYPES);
+        let response = self.send(&format!("manifests/{version}"), get).await?;
         let reference = &self.reference;
-        match answer.status() {
+        match response.status() {
             StatusCode::OK => {}
-            StatusCode::NOT_FOUND if version == reference.version() => return Err(self.not_there().await),
-            _ => return Err(self.refused(&format!("to give {reference}"), answer).await),
+            StatusCode::NOT_FOUND if version == reference.version() => {
+                return Err(self.not_found_failure().await);
+            }
+            _ => return Err(self.rejection_failure(&format!("to serve {reference}"), response).await),
         }
-        let body = read_whole(answer, MANIFEST_BYTES_MAX).await.map_err(|e| self.unreachable(&e))?;
-        let body =
-            body.ok_or_else(|| self.broken(&format!("a manifest of more than {MANIFEST_BYTES_MAX} bytes")))?;
+        let body = read_body(response, MANIFEST_BYTES_MAX).await.map_err(|e| self.connection_failure(&e))?;
+        let body = body.ok_or_else(|| {
+            self.invalid_response_failure(&format!("a manifest of more than {MANIFEST_BYTES_MAX} bytes"))
+        })?;
         let digest = digest(&body);
         if is_digest(version) && version != digest {
-            return Err(self.broken(&format!("what it gives for {version} has the digest {digest}")));
+            return Err(
+                self.invalid_response_failure(&format!("the manifest for {version} has the digest {digest}"))
+            );
         }
-        let manifest = serde_json::from_slice(&body).map_err(|e| self.broken(&e))?;
+        let manifest = serde_json::from_slice(&body).map_err(|e| self.invalid_response_failure(&e))?;
         Ok((manifest, digest))
     }
 
-    /// A descriptor's digest, which becomes part of a URL.
-    fn digest_of<'a>(&self, descriptor: &'a Descriptor) -> Result<&'a str, Failure> {
-        let unsupported = || self.broken(&format!("{} is no SHA-256 digest", printable(&descriptor.digest)));
+    /// Validates and returns a descriptor's digest, which becomes part of a URL.
+    fn validated_digest<'a>(&self, descriptor: &'a Descriptor) -> Result<&'a str, Failure> {
+        let unsupported = || {
+            self.invalid_response_failure(&format!(
+                "{} is not a SHA-256 digest",
+                printable(&descriptor.digest)
+            ))
+        };
         is_digest(&descriptor.digest).then_some(descriptor.digest.as_str()).ok_or_else(unsupported)
     }
 
-    async fn layer(&mut self, layer: &Descriptor) -> Result<Bytes, Failure> {
-        let (path, mut retries) = (format!("blobs/{}", self.digest_of(layer)?), Retries::default());
+    async fn fetch_layer(&mut self, layer: &Descriptor) -> Result<Bytes, Failure> {
+        let (path, mut retries) = (format!("blobs/{}", self.validated_digest(layer)?), Retries::default());
         let bytes = loop {
-            let answer = self.send(&path, Client::get).await?;
-            if answer.status() != StatusCode::OK {
+            let response = self.send(&path, Client::get).await?;
+            if response.status() != StatusCode::OK {
                 return Err(self
-                    .refused(&format!("to give the component of {}", self.reference), answer)
+                    .rejection_failure(&format!("to serve the component of {}", self.reference), response)
                     .await);
             }
-            match self.download(answer, layer.size).await {
+            match self.download(response, layer.size).await {
                 Ok(bytes) => break bytes,
-                Err(error) => drop(self.settle(Err(error), &mut retries).await?),
+                Err(error) => drop(self.finish_or_back_off(Err(error), &mut retries).await?),
             }
         };
         if bytes.len() as u64 != layer.size || digest(&bytes) != layer.digest {
             let (reference, digest) = (&self.reference, &layer.digest);
-            return Err(self.broken(&format!(
-                "the component of {reference} is not the one that its manifest names ({digest})"
+            return Err(self.invalid_response_failure(&format!(
+                "the component of {reference} does not match the digest in its manifest ({digest})"
             )));
         }
         Ok(bytes.into())
     }
 
-    /// Reads a body, but not much beyond the expected size.
+    /// Reads a body, stopping as soon as it exceeds the expected size.
     async fn download(&self, mut response: Response, size: u64) -> Result<Vec<u8>, ExchangeError> {
         let (mut transfer, mut bytes) =
             (Transfer::new(format!("reading {}", self.reference), size), Vec::new());
@@ -108,17 +118,17 @@ impl Registry {
             && let Some(chunk) = exchange::chunk(&mut response).await?
         {
             bytes.extend_from_slice(&chunk);
-            transfer.at(bytes.len() as u64);
+            transfer.set_progress(bytes.len() as u64);
         }
         Ok(bytes)
     }
 
-    /// There is no such image: maybe there are others of its name.
-    async fn not_there(&mut self) -> Failure {
-        let failure = Failure::new(format!("there is no {}", self.reference));
+    /// Builds the error for a missing image, listing the repository's other tags if there are any.
+    async fn not_found_failure(&mut self) -> Failure {
+        let failure = Failure::new(format!("{} was not found", self.reference));
         let tags = match self.send("tags/list", Client::get).await {
-            Ok(answer) if answer.status() == StatusCode::OK => {
-                read_whole(answer, TAGS_BYTES_MAX).await.ok().flatten()
+            Ok(response) if response.status() == StatusCode::OK => {
+                read_body(response, TAGS_BYTES_MAX).await.ok().flatten()
             }
             _ => None,
         };
@@ -126,9 +136,9 @@ impl Registry {
             tags.and_then(|body| serde_json::from_slice::<Tags>(&body).ok()).and_then(|list| list.tags);
         match tags.filter(|tags| !tags.is_empty()) {
             Some(tags) => {
-                let named: Vec<String> =
-                    tags.iter().rev().take(TAGS_NAMED_MAX).map(|tag| printable(tag)).collect();
-                failure.fix(format!("it has the tags {}", named.join(", ")))
+                let listed: Vec<String> =
+                    tags.iter().rev().take(LISTED_TAGS_MAX).map(|tag| printable(tag)).collect();
+                failure.fix(format!("use one of the available tags: {}", listed.join(", ")))
             }
             None => failure
                 .fix(format!("correct the name, or push it: `orbweave push main.wasm {}`", self.reference)),

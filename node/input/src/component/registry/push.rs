@@ -2,7 +2,7 @@
 
 use super::super::reference::Reference;
 use super::exchange::ExchangeError;
-use super::image::{Described, IMAGE};
+use super::image::{Described, IMAGE_MEDIA_TYPE};
 use super::retry::Retries;
 use super::transfer::Transfer;
 use super::{PlainHttp, Registry, digest};
@@ -15,34 +15,34 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// What is handed to the connection at once.
-const PIECE_BYTES: usize = 32 << 10;
-/// How often progress is shown.
-const SHOWN_EVERY: Duration = Duration::from_millis(200);
+/// Size of each chunk passed to the connection.
+const CHUNK_BYTES: usize = 32 << 10;
+/// Interval between progress updates.
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
 
-/// What a registry has now.
+/// The result of pushing an image.
 pub struct Pushed {
     /// The digest of the image.
     pub digest: String,
 }
 
-/// Pushes a component with its description.
+/// Pushes a component with its image configuration and manifest.
 pub async fn push(
     reference: &Reference,
     component: Bytes,
     described: &Described,
-    plain: &PlainHttp,
+    plain_http: &PlainHttp,
 ) -> Result<Pushed, Failure> {
-    let mut registry = Registry::open(reference, plain, true)?;
+    let mut registry = Registry::open(reference, plain_http, true)?;
     registry.upload(component).await?;
     registry.upload(described.config.clone().into()).await?;
     let manifest = described.manifest.to_json();
     let (path, digest) = (format!("manifests/{}", reference.version()), digest(&manifest));
-    let answer = registry
-        .send(&path, |http, url| http.put(url).header(CONTENT_TYPE, IMAGE).body(manifest.clone()))
+    let response = registry
+        .send(&path, |http, url| http.put(url).header(CONTENT_TYPE, IMAGE_MEDIA_TYPE).body(manifest.clone()))
         .await?;
-    if !answer.status().is_success() {
-        return Err(registry.refused(&format!("to take {reference}"), answer).await);
+    if !response.status().is_success() {
+        return Err(registry.rejection_failure(&format!("to accept {reference}"), response).await);
     }
     Ok(Pushed { digest })
 }
@@ -55,11 +55,14 @@ impl Registry {
             let mut url = self.start_upload().await?;
             url.query_pairs_mut().append_pair("digest", &digest);
             let outcome = self.send_blob(url, &bytes).await?;
-            match self.settle(outcome, &mut retries).await? {
-                Some(answer) if answer.status().is_success() => break,
-                Some(answer) => {
+            match self.finish_or_back_off(outcome, &mut retries).await? {
+                Some(response) if response.status().is_success() => break,
+                Some(response) => {
                     return Err(self
-                        .refused(&format!("to take the component of {}", self.reference), answer)
+                        .rejection_failure(
+                            &format!("to accept the component of {}", self.reference),
+                            response,
+                        )
                         .await);
                 }
                 None => {}
@@ -68,16 +71,17 @@ impl Registry {
         Ok(())
     }
 
-    /// Returns where to send the blob.
+    /// Starts an upload, and returns the URL to send the blob to.
     async fn start_upload(&mut self) -> Result<Url, Failure> {
-        let answer =
+        let response =
             self.send("blobs/uploads/", |http, url| http.post(url).header(CONTENT_LENGTH, 0)).await?;
-        if answer.status() != StatusCode::ACCEPTED {
-            return Err(self.refused(&format!("to take {}", self.reference), answer).await);
+        if response.status() != StatusCode::ACCEPTED {
+            return Err(self.rejection_failure(&format!("to accept {}", self.reference), response).await);
         }
-        let location = answer.headers().get(LOCATION).and_then(|location| location.to_str().ok());
-        let location = location.ok_or_else(|| self.broken(&"it does not say where to upload"))?;
-        answer.url().join(location).map_err(|e| self.broken(&e))
+        let location = response.headers().get(LOCATION).and_then(|location| location.to_str().ok());
+        let location =
+            location.ok_or_else(|| self.invalid_response_failure(&"the upload location is missing"))?;
+        response.url().join(location).map_err(|e| self.invalid_response_failure(&e))
     }
 
     async fn send_blob(
@@ -85,28 +89,28 @@ impl Registry {
         url: Url,
         bytes: &Bytes,
     ) -> Result<Result<Response, ExchangeError>, Failure> {
-        let sent = Arc::clone(&self.sent);
+        let sent = Arc::clone(&self.bytes_sent);
         let mut transfer = Transfer::new(format!("pushing {}", self.reference), bytes.len() as u64);
         let put = |http: &Client, url| {
             let request = http.put(url).header(CONTENT_TYPE, "application/octet-stream");
-            request.header(CONTENT_LENGTH, bytes.len()).body(counted(bytes, Arc::clone(&sent)))
+            request.header(CONTENT_LENGTH, bytes.len()).body(counting_body(bytes, Arc::clone(&sent)))
         };
         let mut uploading = std::pin::pin!(self.send_authorized(url, &put));
         loop {
             tokio::select! {
                 outcome = &mut uploading => return outcome,
-                () = tokio::time::sleep(SHOWN_EVERY) => transfer.at(sent.load(Ordering::Relaxed)),
+                () = tokio::time::sleep(PROGRESS_INTERVAL) => transfer.set_progress(sent.load(Ordering::Relaxed)),
             }
         }
     }
 }
 
-/// A body that counts what was taken of it.
-fn counted(bytes: &Bytes, sent: Arc<AtomicU64>) -> Body {
-    let starts = (0..bytes.len()).step_by(PIECE_BYTES);
-    let pieces: Vec<Bytes> = starts.map(|at| bytes.slice(at..bytes.len().min(at + PIECE_BYTES))).collect();
-    Body::wrap_stream(futures::stream::iter(pieces.into_iter().map(move |piece| {
-        sent.fetch_add(piece.len() as u64, Ordering::Relaxed);
-        Ok::<_, Infallible>(piece)
+/// Creates a body that adds the size of each chunk to `sent` as the chunk is read.
+fn counting_body(bytes: &Bytes, sent: Arc<AtomicU64>) -> Body {
+    let starts = (0..bytes.len()).step_by(CHUNK_BYTES);
+    let chunks: Vec<Bytes> = starts.map(|at| bytes.slice(at..bytes.len().min(at + CHUNK_BYTES))).collect();
+    Body::wrap_stream(futures::stream::iter(chunks.into_iter().map(move |chunk| {
+        sent.fetch_add(chunk.len() as u64, Ordering::Relaxed);
+        Ok::<_, Infallible>(chunk)
     })))
 }

@@ -1,4 +1,4 @@
-//! Decides whether a failed request to a registry is repeated, and when.
+//! Decides whether and when a failed registry request is retried.
 
 use orbweave_model::Backoff;
 use reqwest::StatusCode;
@@ -8,35 +8,34 @@ use time::OffsetDateTime;
 use time::format_description::well_known::Rfc2822;
 
 const RETRIES_MAX: u32 = 4;
-/// The pause doubles from this, unless the registry names one.
-const PAUSE: Backoff = Backoff { first: Duration::from_millis(500), longest: PAUSE_MAX };
-/// If the registry asks for a longer pause, the command fails.
-const PAUSE_MAX: Duration = Duration::from_secs(60);
+/// Delay before the first retry. It doubles for each further retry, unless the registry specifies a delay.
+const PAUSE: Backoff = Backoff { initial: Duration::from_millis(500), max: DELAY_MAX };
+/// Maximum retry delay. If the registry requests a longer one, the command fails.
+const DELAY_MAX: Duration = Duration::from_secs(60);
 
-/// The retries of one request.
+/// The retry counter of one request.
 #[derive(Default)]
 pub struct Retries(u32);
 
 impl Retries {
-    /// The pause before the next attempt after this response. None if it is final.
+    /// Returns the delay before the next attempt, or `None` if the response is final.
     pub fn after_response(&mut self, status: StatusCode, headers: &HeaderMap) -> Option<Duration> {
         if ![429, 502, 503, 504].contains(&status.as_u16()) {
             return None;
         }
         let backoff = self.after_interruption()?;
-        Some(requested_pause(headers, SystemTime::now()).unwrap_or(backoff))
-            .filter(|pause| *pause <= PAUSE_MAX)
+        Some(retry_after(headers, SystemTime::now()).unwrap_or(backoff)).filter(|delay| *delay <= DELAY_MAX)
     }
 
-    /// The same after a connection broke.
+    /// Returns the delay before retrying after a broken connection, or `None` if no retries remain.
     pub fn after_interruption(&mut self) -> Option<Duration> {
         self.0 += 1;
-        (self.0 <= RETRIES_MAX).then(|| PAUSE.after(self.0 - 1))
+        (self.0 <= RETRIES_MAX).then(|| PAUSE.delay(self.0 - 1))
     }
 }
 
-/// `Retry-After`, which is a number of seconds or a date.
-pub fn requested_pause(headers: &HeaderMap, now: SystemTime) -> Option<Duration> {
+/// Returns the delay requested by `Retry-After`, which is a number of seconds or a date.
+pub fn retry_after(headers: &HeaderMap, now: SystemTime) -> Option<Duration> {
     let text = headers.get(RETRY_AFTER)?.to_str().ok()?.trim();
     text.parse().ok().map(Duration::from_secs).or_else(|| {
         let at = SystemTime::from(OffsetDateTime::parse(text, &Rfc2822).ok()?);
@@ -53,18 +52,18 @@ mod tests {
     }
 
     #[test]
-    fn the_registry_names_the_pause_in_seconds_or_as_a_date() {
+    fn retry_after_is_parsed_as_seconds_or_as_a_date() {
         let now = SystemTime::UNIX_EPOCH + Duration::from_secs(784_111_770);
         for (value, seconds) in [("3", Some(3)), ("Sun, 06 Nov 1994 08:49:37 GMT", Some(7)), ("soon", None)] {
-            assert_eq!(requested_pause(&headers(value), now), seconds.map(Duration::from_secs), "{value}");
+            assert_eq!(retry_after(&headers(value), now), seconds.map(Duration::from_secs), "{value}");
         }
     }
 
     #[test]
     fn retries_are_limited_in_number_and_in_length() {
         let (mut retries, busy) = (Retries::default(), StatusCode::SERVICE_UNAVAILABLE);
-        let pauses = std::iter::from_fn(|| retries.after_response(busy, &HeaderMap::new()));
-        assert_eq!(pauses.map(|pause| pause.as_millis()).collect::<Vec<_>>(), [500, 1_000, 2_000, 4_000]);
+        let delays = std::iter::from_fn(|| retries.after_response(busy, &HeaderMap::new()));
+        assert_eq!(delays.map(|pause| pause.as_millis()).collect::<Vec<_>>(), [500, 1_000, 2_000, 4_000]);
         assert_eq!(Retries::default().after_response(busy, &headers("3600")), None);
         assert_eq!(Retries::default().after_response(StatusCode::NOT_FOUND, &headers("1")), None);
     }

@@ -1,34 +1,35 @@
-//! How far a transfer is, for people who wait longer than a moment.
+//! Shows a progress bar for slow transfers.
 
 use indicatif::{ProgressBar, ProgressStyle};
 use std::time::{Duration, Instant};
 
-/// What is over by then needs no bar.
-const SHOWN_AFTER: Duration = Duration::from_secs(1);
+/// Delay before the progress bar appears, so that short transfers show none.
+const PROGRESS_BAR_DELAY: Duration = Duration::from_secs(1);
 
-/// A transfer that is under way.
+/// The progress display of a running transfer.
 pub struct Transfer {
-    doing: String,
+    label: String,
     size: u64,
-    begun: Instant,
+    started: Instant,
     bar: Option<ProgressBar>,
 }
 
 impl Transfer {
-    /// `doing` says what, as in "reading localhost:5000/app:1".
-    pub fn new(doing: String, size: u64) -> Self {
-        Self { doing, size, begun: Instant::now(), bar: None }
+    /// Starts tracking a transfer of `size` bytes. `label` describes it, as in "reading
+    /// localhost:5000/app:1".
+    pub fn new(label: String, size: u64) -> Self {
+        Self { label, size, started: Instant::now(), bar: None }
     }
 
-    /// So many bytes are through.
-    pub fn at(&mut self, bytes: u64) {
-        if self.begun.elapsed() < SHOWN_AFTER {
+    /// Sets the number of bytes transferred so far.
+    pub fn set_progress(&mut self, bytes: u64) {
+        if self.started.elapsed() < PROGRESS_BAR_DELAY {
             return;
         }
-        let (doing, size) = (&self.doing, self.size);
+        let (label, size) = (&self.label, self.size);
         let bar = self.bar.get_or_insert_with(|| {
-            // Draws on standard error, and only where that is a terminal.
-            let bar = ProgressBar::new(size).with_message(doing.clone());
+            // Draws to standard error, and only if that is a terminal.
+            let bar = ProgressBar::new(size).with_message(label.clone());
             let style = ProgressStyle::with_template("{msg} {wide_bar} {bytes} of {total_bytes} ({eta})");
             style.map(|style| bar.clone().with_style(style)).unwrap_or(bar)
         });

@@ -1,10 +1,10 @@
-//! Functions between a relocated program and WASI, which translate its pointers.
+//! Shim functions that translate pointers between a relocated program and WASI.
 
 use super::{OFFSET, PAGE_BYTES};
 use wasm_encoder::{BlockType, Function, InstructionSink, MemArg, ValType};
 
-/// Addresses in the first page: of the page that the adapter got last, of the numbers of arguments and of variables,
-/// and of one translated `iovec`.
+/// Addresses of the shims' variables in the first page: the page last allocated to the adapter, the argument
+/// count, the environment variable count, and one translated `iovec`.
 const LAST_PAGE: i32 = 8;
 const ARGUMENTS: i32 = 12;
 const VARIABLES: i32 = 16;
@@ -13,8 +13,8 @@ const IOVEC: i32 = 24;
 /// Functions whose second and third parameters are a list of `iovec`.
 const VECTORED: [&str; 6] = ["fd_read", "fd_write", "fd_pread", "fd_pwrite", "sock_recv", "sock_send"];
 
-/// The parameters of a function that are pointers, beside such a list.
-fn pointers(function: &str) -> &'static [u32] {
+/// Returns the indices of a WASI function's pointer parameters, excluding `iovec` lists.
+fn pointer_params(function: &str) -> &'static [u32] {
     match function {
         "random_get" => &[0],
         "args_get" | "args_sizes_get" | "environ_get" | "environ_sizes_get" => &[0, 1],
@@ -36,16 +36,16 @@ fn pointers(function: &str) -> &'static [u32] {
     }
 }
 
-/// The shim around the import with this name, index and number of parameters.
-pub fn around(name: &str, import: u32, params: u32) -> Function {
+/// Builds the shim for the import with the given name, index and number of parameters.
+pub fn build_shim(name: &str, import: u32, params: u32) -> Function {
     let mut function = Function::new([(1, ValType::I32)]);
     let mut code = function.instructions();
     if VECTORED.contains(&name) {
-        first_buffer(&mut code);
+        select_first_buffer(&mut code);
     }
     for param in 0..params {
         code.local_get(param);
-        if pointers(name).contains(&param) {
+        if pointer_params(name).contains(&param) {
             code.i32_const(OFFSET).i32_add();
         }
     }
@@ -53,7 +53,7 @@ pub fn around(name: &str, import: u32, params: u32) -> Function {
     let count = if name.starts_with("args_") { ARGUMENTS } else { VARIABLES };
     match name {
         "args_sizes_get" | "environ_sizes_get" => {
-            code.i32_const(count).local_get(0).i32_load(at(OFFSET)).i32_store(at(0));
+            code.i32_const(count).local_get(0).i32_load(mem_arg(OFFSET)).i32_store(mem_arg(0));
         }
         "args_get" | "environ_get" => translate_back(&mut code, count, params),
         _ => {}
@@ -62,46 +62,53 @@ pub fn around(name: &str, import: u32, params: u32) -> Function {
     function
 }
 
-/// Replaces a list of `iovec` by its first buffer that is not empty: the adapter uses no other.
-fn first_buffer(code: &mut InstructionSink<'_>) {
+/// Emits code that replaces a list of `iovec` with its first non-empty buffer, which is the only one that the
+/// adapter uses.
+fn select_first_buffer(code: &mut InstructionSink<'_>) {
     let (list, len) = (1, 2);
     code.block(BlockType::Empty).loop_(BlockType::Empty);
     code.local_get(len).i32_eqz().br_if(1);
-    code.local_get(list).i32_load(at(OFFSET + 4)).i32_eqz().if_(BlockType::Empty);
+    code.local_get(list).i32_load(mem_arg(OFFSET + 4)).i32_eqz().if_(BlockType::Empty);
     code.local_get(list).i32_const(8).i32_add().local_set(list);
     code.local_get(len).i32_const(1).i32_sub().local_set(len);
     code.br(1).end();
-    code.i32_const(IOVEC).local_get(list).i32_load(at(OFFSET)).i32_const(OFFSET).i32_add().i32_store(at(0));
-    code.i32_const(IOVEC).local_get(list).i32_load(at(OFFSET + 4)).i32_store(at(4));
+    code.i32_const(IOVEC)
+        .local_get(list)
+        .i32_load(mem_arg(OFFSET))
+        .i32_const(OFFSET)
+        .i32_add()
+        .i32_store(mem_arg(0));
+    code.i32_const(IOVEC).local_get(list).i32_load(mem_arg(OFFSET + 4)).i32_store(mem_arg(4));
     code.i32_const(1).local_set(len);
     code.end().end();
     code.i32_const(IOVEC).local_set(list);
 }
 
-/// The adapter wrote pointers to strings, as many as the program was told when it asked for their sizes.
-fn translate_back(code: &mut InstructionSink<'_>, count: i32, left: u32) {
+/// Emits code that translates the string pointers written by the adapter back to program addresses. Their
+/// number was saved by the program's earlier `*_sizes_get` call.
+fn translate_back(code: &mut InstructionSink<'_>, count: i32, remaining: u32) {
     let list = 0;
-    code.i32_const(count).i32_load(at(0)).local_set(left);
+    code.i32_const(count).i32_load(mem_arg(0)).local_set(remaining);
     code.block(BlockType::Empty).loop_(BlockType::Empty);
-    code.local_get(left).i32_eqz().br_if(1);
+    code.local_get(remaining).i32_eqz().br_if(1);
     code.local_get(list)
         .local_get(list)
-        .i32_load(at(OFFSET))
+        .i32_load(mem_arg(OFFSET))
         .i32_const(OFFSET)
         .i32_sub()
-        .i32_store(at(OFFSET));
+        .i32_store(mem_arg(OFFSET));
     code.local_get(list).i32_const(4).i32_add().local_set(list);
-    code.local_get(left).i32_const(1).i32_sub().local_set(left);
+    code.local_get(remaining).i32_const(1).i32_sub().local_set(remaining);
     code.br(0).end().end();
 }
 
-/// `realloc` for the adapter, which asks twice for a page.
+/// Builds the `realloc` function for the adapter, which allocates one page twice.
 pub fn allocator() -> Function {
     let (size, page) = (3, 4);
     let mut function = Function::new([(1, ValType::I32)]);
     let mut code = function.instructions();
-    code.i32_const(LAST_PAGE).i32_const(LAST_PAGE).i32_load(at(0)).i32_const(PAGE_BYTES).i32_add();
-    code.local_tee(page).i32_store(at(0));
+    code.i32_const(LAST_PAGE).i32_const(LAST_PAGE).i32_load(mem_arg(0)).i32_const(PAGE_BYTES).i32_add();
+    code.local_tee(page).i32_store(mem_arg(0));
     code.local_get(page)
         .i32_const(OFFSET)
         .i32_ge_u()
@@ -114,6 +121,6 @@ pub fn allocator() -> Function {
     function
 }
 
-fn at(offset: i32) -> MemArg {
+fn mem_arg(offset: i32) -> MemArg {
     MemArg { offset: offset as u64, align: 0, memory_index: 0 }
 }

@@ -1,15 +1,15 @@
-//! When a node can be reached, as its operator writes it: an orbit or passes for one on
-//! scheduled links, a site for one that satellites pass over.
+//! Parses contacts files, which specify when a node can be reached: an orbit or a list of passes for a node
+//! on scheduled links, or a site for a ground station.
 
 mod elements;
 mod notice;
 mod omm;
 mod passes;
-mod remarks;
 #[cfg(test)]
 mod tests;
+mod warnings;
 
-pub use remarks::remarks;
+pub use warnings::remarks;
 
 use super::tree::{self, Node};
 use super::{ManifestError, de, field, read_file};
@@ -23,12 +23,12 @@ use std::str::FromStr;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
-/// No number of a shell is larger, nor an altitude in kilometres; the chart has the true bounds.
-const MANY: u32 = 1_000_000;
-/// The outermost fields of a file.
+/// Sanity limit for Walker shell parameters and altitudes. `LinkPlan::chart` enforces the real limits.
+const NUMBER_MAX: u32 = 1_000_000;
+/// The top-level fields of a contacts file.
 const FIELDS: [&str; 5] = ["tle", "omm", "walker", "site", "passes"];
 
-/// Reads a file of contacts. What it says was checked: a node can start with it.
+/// Reads and validates a contacts file. A node can start with the returned plan.
 pub fn read(path: &Path) -> Result<LinkPlan, ManifestError> {
     read_file(path, parse)
 }
@@ -36,50 +36,51 @@ pub fn read(path: &Path) -> Result<LinkPlan, ManifestError> {
 fn parse(text: &str) -> Result<LinkPlan, ManifestError> {
     let parsed = tree::parse(text);
     if notice::is_notice(text, parsed.as_ref().ok()) {
-        return Err(ManifestError::new(elements::notice(text)));
+        return Err(ManifestError::new(elements::notice_error(text)));
     }
     let tree = match parsed {
         Ok(tree) => tree,
         Err(error) if has_fields(text) => return Err(error),
-        Err(_) if elements::is_likely(text) || text.trim_start().starts_with('<') => {
-            return plan_of(text.parse());
+        Err(_) if elements::looks_like_elements(text) || text.trim_start().starts_with('<') => {
+            return plan_from_elements(text.parse());
         }
         Err(error) => return Err(error),
     };
-    // What a catalogue gave, as it is.
-    if let Some(elements) = elements::of_tree(&tree) {
-        return plan_of(elements);
+    // The file is an unmodified download from a satellite catalogue.
+    if let Some(elements) = elements::from_tree(&tree) {
+        return plan_from_elements(elements);
     }
     if tree.text().is_some() {
-        return plan_of(text.parse());
+        return plan_from_elements(text.parse());
     }
-    of_tree(&tree)
+    from_tree(&tree)
 }
 
-/// What the fields of a file say, or of a part of another file.
-pub(super) fn of_tree(tree: &Node) -> Result<LinkPlan, ManifestError> {
+/// Deserializes and validates the fields of a contacts file, which may be embedded in another file.
+pub(super) fn from_tree(tree: &Node) -> Result<LinkPlan, ManifestError> {
     let file: ContactsFile = de::from_node(tree)?;
     let orbit = match (file.tle, file.walker) {
-        (Some(_), Some(_)) => return Err(ManifestError::new("both `tle` and `walker` name an orbit")),
+        (Some(_), Some(_)) => return Err(ManifestError::new("both `tle` and `walker` specify an orbit")),
         (Some(lines), None) => Some(lines.into()),
         (None, walker) => walker.map(|walker| Orbit::Walker(walker.into())),
     };
-    let passes = file.passes.map(|passes| passes::in_order(passes, tree.get("passes"))).transpose()?;
+    let passes = file.passes.map(|passes| passes::sort_passes(passes, tree.get("passes"))).transpose()?;
     let site = file.site.map(Site::from);
     let plan = LinkPlan { orbit, site, passes };
     if plan == LinkPlan::default() {
-        let help = "name an orbit (`tle` or `walker`), `passes`, or a `site`";
-        return Err(ManifestError::new("says nothing").help(help));
+        let help = "specify an orbit (`tle` or `walker`), `passes`, or a `site`";
+        return Err(ManifestError::new("specifies no contacts").help(help));
     }
-    // Each by itself, so that the error has its place.
+    // Validate each part separately, so that an error points to the right field.
     let LinkPlan { orbit, site, .. } = plan.clone();
-    check(LinkPlan { orbit, ..LinkPlan::default() }, tree, &["tle", "omm", "walker"])?;
-    check(LinkPlan { site, ..LinkPlan::default() }, tree, &["site"])?;
-    check(plan.clone(), tree, &["passes"])?;
+    validate_plan(LinkPlan { orbit, ..LinkPlan::default() }, tree, &["tle", "omm", "walker"])?;
+    validate_plan(LinkPlan { site, ..LinkPlan::default() }, tree, &["site"])?;
+    validate_plan(plan.clone(), tree, &["passes"])?;
     Ok(plan)
 }
 
-/// Whether a text has a field of this format, however wrong it is otherwise.
+/// Returns whether `text` contains a top-level field name of a contacts file, even if it is otherwise
+/// invalid.
 fn has_fields(text: &str) -> bool {
     let is_field = |line: &str| {
         FIELDS.iter().any(|name| {
@@ -89,33 +90,34 @@ fn has_fields(text: &str) -> bool {
     text.lines().any(is_field)
 }
 
-fn plan_of(elements: Result<TwoLines, String>) -> Result<LinkPlan, ManifestError> {
+fn plan_from_elements(elements: Result<TwoLines, String>) -> Result<LinkPlan, ManifestError> {
     let plan = LinkPlan { orbit: Some(elements.map_err(ManifestError::new)?.into()), ..LinkPlan::default() };
     plan.chart("this node").map_err(ManifestError::new)?;
     Ok(plan)
 }
 
-/// Refuses what makes no satellite, no station or no table; the fault lies with one of these fields.
-fn check(plan: LinkPlan, tree: &Node, fields: &[&str]) -> Result<(), ManifestError> {
-    let Err(why) = plan.chart("this node") else { return Ok(()) };
+/// Validates the orbit, site and passes of `plan`. An error is attributed to the first of `fields` that
+/// `tree` contains.
+fn validate_plan(plan: LinkPlan, tree: &Node, fields: &[&str]) -> Result<(), ManifestError> {
+    let Err(reason) = plan.chart("this node") else { return Ok(()) };
     let field = fields.iter().find_map(|name| Some((name, tree.get(name)?)));
     Err(match field {
-        Some((name, node)) => ManifestError::new(why).within(name, node.place),
-        None => ManifestError::new(why),
+        Some((name, node)) => ManifestError::new(reason).in_field(name, node.place),
+        None => ManifestError::new(reason),
     })
 }
 
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 struct ContactsFile {
-    #[serde(default, alias = "omm", deserialize_with = "elements::field")]
+    #[serde(default, alias = "omm", deserialize_with = "elements::deserialize_tle")]
     tle: Option<TwoLines>,
     walker: Option<Walker>,
     site: Option<SiteField>,
     passes: Option<Vec<Pass>>,
 }
 
-/// A place in a Walker shell.
+/// A satellite's position in a Walker shell.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 struct Walker {
@@ -123,31 +125,31 @@ struct Walker {
     star: bool,
     #[serde(alias = "inclination-deg", deserialize_with = "field::parsed")]
     inclination_deg: Degrees,
-    #[serde(alias = "altitude-km", deserialize_with = "many")]
+    #[serde(alias = "altitude-km", deserialize_with = "bounded_number")]
     altitude_km: u32,
-    #[serde(deserialize_with = "many")]
+    #[serde(deserialize_with = "bounded_number")]
     planes: u32,
-    #[serde(alias = "satellites-per-plane", deserialize_with = "many")]
+    #[serde(alias = "satellites-per-plane", deserialize_with = "bounded_number")]
     satellites_per_plane: u32,
-    #[serde(deserialize_with = "many")]
+    #[serde(deserialize_with = "bounded_number")]
     phasing: u32,
     #[serde(deserialize_with = "field::parsed")]
     epoch: Time,
-    #[serde(deserialize_with = "many")]
+    #[serde(deserialize_with = "bounded_number")]
     plane: u32,
-    #[serde(deserialize_with = "many")]
+    #[serde(deserialize_with = "bounded_number")]
     slot: u32,
 }
 
-fn many<'de, D: Deserializer<'de>>(d: D) -> Result<u32, D::Error> {
-    field::number(d, 0, MANY)
+fn bounded_number<'de, D: Deserializer<'de>>(d: D) -> Result<u32, D::Error> {
+    field::number(d, 0, NUMBER_MAX)
 }
 
 impl From<Walker> for WalkerSlot {
     fn from(walker: Walker) -> Self {
         Self {
             star: walker.star,
-            // The chart refuses what is no inclination.
+            // `LinkPlan::chart` rejects an invalid inclination.
             inclination_microdeg: u32::try_from(walker.inclination_deg.0).unwrap_or(u32::MAX),
             altitude_m: walker.altitude_km * 1_000,
             planes: walker.planes,
@@ -167,19 +169,21 @@ struct SiteField {
     latitude: Degrees,
     #[serde(deserialize_with = "field::parsed")]
     longitude: Degrees,
-    /// Above the ellipsoid.
+    /// Altitude above the ellipsoid, in metres.
     #[serde(default, alias = "altitude-m", deserialize_with = "altitude")]
     altitude_m: i32,
     #[serde(alias = "min-elevation-deg", deserialize_with = "field::parsed")]
     min_elevation: Degrees,
 }
 
-/// In whole metres: an orbit is not known better.
+/// Deserializes an altitude, rounded to whole metres because orbits are not known more precisely.
 fn altitude<'de, D: Deserializer<'de>>(d: D) -> Result<i32, D::Error> {
     let text = String::deserialize(d)?;
     match text.parse::<f64>() {
-        Ok(metres) if metres.abs() <= f64::from(MANY) => Ok(metres.round() as i32),
-        _ => Err(serde::de::Error::custom(format!("{text:?} is no height in metres: write 408 or 408.5"))),
+        Ok(metres) if metres.abs() <= f64::from(NUMBER_MAX) => Ok(metres.round() as i32),
+        _ => Err(serde::de::Error::custom(format!(
+            "{text:?} is not a valid altitude in metres: write 408 or 408.5"
+        ))),
     }
 }
 
@@ -189,13 +193,13 @@ impl From<SiteField> for Site {
             latitude_microdeg: site.latitude.0,
             longitude_microdeg: site.longitude.0,
             altitude_m: site.altitude_m,
-            // Below the horizon there is nothing: the chart refuses what is no elevation.
+            // A negative elevation becomes `u32::MAX`, which `LinkPlan::chart` rejects.
             min_elevation_millideg: u32::try_from(site.min_elevation.0 / 1_000).unwrap_or(u32::MAX),
         }
     }
 }
 
-/// Millionths of a degree, written in degrees.
+/// An angle that is parsed from degrees and stored in millionths of a degree.
 #[derive(Debug, Clone, Copy)]
 struct Degrees(i32);
 
@@ -206,13 +210,14 @@ impl FromStr for Degrees {
         match text.parse::<f64>() {
             Ok(degrees) if degrees.abs() <= 360.0 => Ok(Self((degrees * 1e6).round() as i32)),
             _ => Err(format!(
-                "{text:?} is no number of degrees from -360 to 360: write 47.37, and -8.54 for south or west"
+                "{text:?} is not a number of degrees from -360 to 360: write 47.37, or -8.54 for south or \
+                 west"
             )),
         }
     }
 }
 
-/// A time as RFC 3339 writes it.
+/// A timestamp parsed from RFC 3339 format.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Time(pub(super) Wall);
 
@@ -220,9 +225,9 @@ impl FromStr for Time {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let wrong = || format!("{text:?} is no time: write it as 2026-11-27T20:15:00Z (RFC 3339)");
-        let time = OffsetDateTime::parse(text, &Rfc3339).map_err(|_| wrong())?;
-        let ms = u64::try_from(time.unix_timestamp_nanos() / 1_000_000).map_err(|_| wrong())?;
+        let invalid = || format!("{text:?} is not a valid time: write it as 2026-11-27T20:15:00Z (RFC 3339)");
+        let time = OffsetDateTime::parse(text, &Rfc3339).map_err(|_| invalid())?;
+        let ms = u64::try_from(time.unix_timestamp_nanos() / 1_000_000).map_err(|_| invalid())?;
         Ok(Self(Wall(ms)))
     }
 }

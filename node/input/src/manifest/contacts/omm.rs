@@ -1,5 +1,5 @@
-//! Orbit mean-elements messages (OMM, CCSDS 502.0-B) as catalogues give them: in JSON, CSV, XML and as
-//! `KEY = VALUE`. Satellites whose catalogue number has six digits are published in no other form.
+//! Parses orbit mean-elements messages (OMM, CCSDS 502.0-B) in the formats that catalogues provide: JSON,
+//! CSV, XML and `KEY = VALUE`. Satellites with six-digit catalogue numbers are published only as OMMs.
 
 use crate::manifest::tree::{Node, Value};
 use orbweave_contact::Elements;
@@ -7,13 +7,13 @@ use std::collections::BTreeMap;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
-/// The fields of one message, by the names of the standard.
-pub(super) type Message = BTreeMap<String, String>;
+/// The fields of one OMM, keyed by their standard names.
+pub(super) type OmmFields = BTreeMap<String, String>;
 
-/// The field that every message has and no other text.
-const MARK: &str = "MEAN_MOTION";
-/// Fields that say on what the numbers rest, and what is computed here.
-const GROUNDS: [(&str, &[&str]); 5] = [
+/// The field that identifies a text as an OMM.
+const MARKER_FIELD: &str = "MEAN_MOTION";
+/// The fields that specify an OMM's reference system and model, each with its supported values.
+const SUPPORTED_VALUES: [(&str, &[&str]); 5] = [
     ("CENTER_NAME", &["EARTH"]),
     ("REF_FRAME", &["TEME"]),
     ("TIME_SYSTEM", &["UTC"]),
@@ -21,30 +21,30 @@ const GROUNDS: [(&str, &[&str]); 5] = [
     ("EPHEMERIS_TYPE", &["0", "1", "2", "3"]),
 ];
 
-/// Whether a text is made of messages.
+/// Returns whether `text` appears to contain an OMM.
 pub(super) fn is_omm(text: &str) -> bool {
-    text.contains(MARK)
+    text.contains(MARKER_FIELD)
 }
 
-/// The messages of a text, whichever form it has. JSON is YAML, and read as a tree before.
-pub(super) fn of_text(text: &str) -> Vec<Message> {
+/// Parses the OMMs in XML, CSV or `KEY = VALUE` text. JSON is parsed as YAML and handled by `from_tree`.
+pub(super) fn from_text(text: &str) -> Vec<OmmFields> {
     if text.trim_start().starts_with('<') {
-        return of_xml(text);
+        return from_xml(text);
     }
     let header = text.lines().map(str::trim).find(|line| !line.is_empty()).unwrap_or_default();
-    match header.contains(MARK).then(|| header.chars().find(|c| ",;\t".contains(*c))).flatten() {
-        Some(separator) => of_csv(text, separator),
-        None => of_pairs(text),
+    match header.contains(MARKER_FIELD).then(|| header.chars().find(|c| ",;\t".contains(*c))).flatten() {
+        Some(separator) => from_csv(text, separator),
+        None => from_key_values(text),
     }
 }
 
-/// The messages of a tree; none where it holds something else.
-pub(super) fn of_tree(tree: &Node) -> Vec<Message> {
+/// Extracts the OMMs from a tree. The result is empty if the tree contains none.
+pub(super) fn from_tree(tree: &Node) -> Vec<OmmFields> {
     let message = |node: &Node| {
         let Value::Map(entries) = &node.value else { return None };
         let fields =
             entries.iter().filter_map(|(key, value)| Some((key.name.clone(), value.text()?.to_owned())));
-        Some(fields.collect::<Message>()).filter(|message| message.contains_key(MARK))
+        Some(fields.collect::<OmmFields>()).filter(|message| message.contains_key(MARKER_FIELD))
     };
     match &tree.value {
         Value::List(items) => items.iter().filter_map(message).collect(),
@@ -52,15 +52,15 @@ pub(super) fn of_tree(tree: &Node) -> Vec<Message> {
     }
 }
 
-/// Elements that hold a text, in their order; `omm` begins a message.
-fn of_xml(text: &str) -> Vec<Message> {
+/// Parses XML by collecting the elements that contain text. Each `omm` element starts a new message.
+fn from_xml(text: &str) -> Vec<OmmFields> {
     let mut messages = Vec::new();
     for part in text.split('<').skip(1) {
         let (tag, value) = part.split_once('>').unwrap_or((part, ""));
         let tag = tag.split([' ', '\t', '\n', '/']).next().unwrap_or_default();
         let tag = tag.rsplit(':').next().unwrap_or_default();
         if tag == "omm" {
-            messages.push(Message::new());
+            messages.push(OmmFields::new());
         } else if let Some(message) = messages.last_mut()
             && !value.trim().is_empty()
         {
@@ -70,9 +70,9 @@ fn of_xml(text: &str) -> Vec<Message> {
     messages
 }
 
-/// A table with the names of the fields above it. Where a spreadsheet set semicolons, it may have set
-/// commas for decimal points.
-fn of_csv(text: &str, separator: char) -> Vec<Message> {
+/// Parses CSV with a header row. If the separator is not a comma, as in some spreadsheet exports, commas are
+/// read as decimal points.
+fn from_csv(text: &str, separator: char) -> Vec<OmmFields> {
     let cells = |line: &str| -> Vec<String> {
         let mut cells = vec![String::new()];
         let mut is_quoted = false;
@@ -91,67 +91,68 @@ fn of_csv(text: &str, separator: char) -> Vec<Message> {
     rows.map(|row| names.iter().map(|name| name.trim().to_owned()).zip(row).collect()).collect()
 }
 
-/// Lines of `KEY = VALUE`, with a unit behind or not; `CCSDS_OMM_VERS` begins a message.
-fn of_pairs(text: &str) -> Vec<Message> {
-    let mut messages = vec![Message::new()];
+/// Parses `KEY = VALUE` lines, ignoring trailing units. Each `CCSDS_OMM_VERS` starts a new message.
+fn from_key_values(text: &str) -> Vec<OmmFields> {
+    let mut messages = vec![OmmFields::new()];
     for (key, value) in text.lines().filter_map(|line| line.split_once('=')) {
         let (key, value) = (key.trim(), value.split('[').next().unwrap_or_default().trim());
-        let is_full = messages.last().is_some_and(|message| !message.is_empty());
-        if key == "CCSDS_OMM_VERS" && is_full {
-            messages.push(Message::new());
+        let has_fields = messages.last().is_some_and(|message| !message.is_empty());
+        if key == "CCSDS_OMM_VERS" && has_fields {
+            messages.push(OmmFields::new());
         }
         messages.last_mut().into_iter().for_each(|message| {
             message.insert(key.to_owned(), value.to_owned());
         });
     }
-    messages.retain(|message| message.contains_key(MARK));
+    messages.retain(|message| message.contains_key(MARKER_FIELD));
     messages
 }
 
-/// Who a message is about, for people.
-pub(super) fn name(message: &Message) -> &str {
+/// Returns the satellite's name or identifier, for display.
+pub(super) fn satellite_name(message: &OmmFields) -> &str {
     ["OBJECT_NAME", "OBJECT_ID", "NORAD_CAT_ID"]
         .iter()
         .find_map(|key| message.get(*key))
         .map_or("?", String::as_str)
 }
 
-/// The two lines that say the same.
-pub(super) fn lines(message: &Message) -> Result<[String; 2], String> {
-    for (field, known) in GROUNDS {
+/// Converts an OMM into the equivalent two-line element set.
+pub(super) fn to_tle_lines(message: &OmmFields) -> Result<[String; 2], String> {
+    for (field, supported) in SUPPORTED_VALUES {
         if let Some(value) =
-            message.get(field).filter(|value| !known.contains(&value.to_uppercase().as_str()))
+            message.get(field).filter(|value| !supported.contains(&value.to_uppercase().as_str()))
         {
-            return Err(format!("{field} is {value:?}, and only {} is computed here", known[0]));
+            return Err(format!("{field} is {value:?}, but only {} is supported", supported[0]));
         }
     }
-    // The lines that some catalogues add are exactly those from which the rest was made.
+    // Some catalogues include the TLE from which the other fields were derived.
     if let (Some(line1), Some(line2)) = (message.get("TLE_LINE1"), message.get("TLE_LINE2")) {
         return Ok([line1.clone(), line2.clone()]);
     }
     let text = |field: &str| message.get(field).ok_or_else(|| format!("the field {field} is missing"));
     let number = |field: &str| {
         let text = text(field)?;
-        text.parse::<f64>().map_err(|_| format!("{field} is {text:?}, which is no number"))
+        text.parse::<f64>().map_err(|_| format!("{field} is {text:?}, which is not a number"))
     };
     let epoch = text("EPOCH")?;
     let elements = Elements {
-        name: name(message).to_owned(),
+        name: satellite_name(message).to_owned(),
         catalog_number: message.get("NORAD_CAT_ID").and_then(|number| number.parse().ok()).unwrap_or(0),
-        epoch_ns: nanoseconds(epoch).ok_or_else(|| format!("EPOCH is {epoch:?}, which is no time"))?,
+        epoch_ns: parse_epoch_ns(epoch)
+            .ok_or_else(|| format!("EPOCH is {epoch:?}, which is not a valid time"))?,
         bstar: number("BSTAR")?,
         inclination_deg: number("INCLINATION")?,
         node_deg: number("RA_OF_ASC_NODE")?,
         eccentricity: number("ECCENTRICITY")?,
         perigee_deg: number("ARG_OF_PERICENTER")?,
         mean_anomaly_deg: number("MEAN_ANOMALY")?,
-        mean_motion: number(MARK)?,
+        mean_motion: number(MARKER_FIELD)?,
     };
-    elements.lines().ok_or_else(|| "its numbers are of no orbit around the Earth".to_owned())
+    elements.lines().ok_or_else(|| "the values do not describe an orbit around the Earth".to_owned())
 }
 
-/// A time of UTC, which messages write without saying so.
-fn nanoseconds(text: &str) -> Option<i128> {
+/// Parses an OMM timestamp, which is in UTC without a zone suffix, into nanoseconds since the Unix epoch.
+fn parse_epoch_ns(text: &str) -> Option<i128> {
     let text = format!("{}Z", text.trim_end_matches('Z').replace(' ', "T"));
     Some(OffsetDateTime::parse(&text, &Rfc3339).ok()?.unix_timestamp_nanos())
 }

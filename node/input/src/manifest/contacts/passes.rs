@@ -1,4 +1,4 @@
-//! Passes that were agreed on, in whichever order they are written.
+//! Parses and validates a list of scheduled passes, which may be in any order.
 
 use super::Time;
 use crate::manifest::tree::{Node, Value};
@@ -8,7 +8,7 @@ use orbweave_model::NodeId;
 use serde::Deserialize;
 use serde::de::{Deserializer, Error};
 
-/// A pass that ends after it begins; checked by itself, so that the error names its line.
+/// A pass that ends after it starts. Each is validated separately, so that an error points to its line.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Pass(PlannedPass);
 
@@ -30,28 +30,31 @@ impl<'de> Deserialize<'de> for Pass {
             return Ok(Self(PlannedPass { begins, ends, host: with }));
         }
         Err(D::Error::custom(format!(
-            "it ends at {ends} UTC, and begins only at {begins}: swap the two, or correct the dates"
+            "the pass ends at {ends} UTC, but begins at {begins}: swap the two, or correct the dates"
         )))
     }
 }
 
-/// The passes in order of time. Two that overlap are refused, with the line of the later one.
-pub(super) fn in_order(passes: Vec<Pass>, written: Option<&Node>) -> Result<Vec<PlannedPass>, ManifestError> {
+/// Sorts passes by start time. Fails if two overlap, and reports the line of the later one.
+pub(super) fn sort_passes(
+    passes: Vec<Pass>,
+    source_node: Option<&Node>,
+) -> Result<Vec<PlannedPass>, ManifestError> {
     let mut passes: Vec<(usize, PlannedPass)> = passes.into_iter().map(|pass| pass.0).enumerate().collect();
     passes.sort_by_key(|(_, pass)| pass.begins);
     for pair in passes.windows(2) {
         let [(before, first), (index, second)] = pair else { continue };
         if second.begins < first.ends {
             let message = format!(
-                "it begins at {} UTC, and passes[{before}] goes on until {}: a node has one contact at a \
-                 time",
+                "the pass begins at {} UTC, but passes[{before}] lasts until {}: a node has only one \
+                 contact at a time",
                 second.begins, first.ends
             );
-            let error = ManifestError::new(message).help("join the two, or let the first end before");
-            return Err(match written.map(|node| &node.value) {
+            let error = ManifestError::new(message).help("merge the two, or end the first one earlier");
+            return Err(match source_node.map(|node| &node.value) {
                 Some(Value::List(items)) => error
-                    .within(&format!("[{index}]"), items[*index].place)
-                    .within("passes", items[*index].place),
+                    .in_field(&format!("[{index}]"), items[*index].place)
+                    .in_field("passes", items[*index].place),
                 _ => error,
             });
         }

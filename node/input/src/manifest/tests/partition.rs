@@ -1,13 +1,13 @@
-//! What is promised for the time in which the mesh is in pieces.
+//! Tests for the `partition` section of a manifest.
 
 use super::*;
 use orbweave_scheduler::contract::{Contract, Replace};
 use orbweave_scheduler::rivals::Reconcile;
 
 #[test]
-fn what_is_promised_for_partitions_reaches_the_mesh() {
-    let given = |partition: &str| {
-        let spec = agreed(&format!("{WHOLE}  partition: {partition}\n"));
+fn partition_settings_are_copied_to_the_workload_spec() {
+    let parse_partition = |partition: &str| {
+        let spec = workload_spec(&format!("{FULL_MANIFEST}  partition: {partition}\n"));
         (spec.partition, spec.reconcile)
     };
     let contract =
@@ -26,14 +26,14 @@ fn what_is_promised_for_partitions_reaches_the_mesh() {
             (contract(120_000, None, Replace::Surrogate), Some(Reconcile::KeepOriginal)),
         ),
     ] {
-        assert_eq!(given(partition), agreed, "{partition}");
+        assert_eq!(parse_partition(partition), agreed, "{partition}");
     }
 }
 
 #[test]
-fn exclusive_work_names_its_lease_and_no_voters() {
+fn exclusive_work_has_a_lease_but_no_voters_yet() {
     let lease = |partition: &str| {
-        let exclusive = agreed(&format!("{WHOLE}  partition: {partition}\n")).exclusive;
+        let exclusive = workload_spec(&format!("{FULL_MANIFEST}  partition: {partition}\n")).exclusive;
         exclusive.map(|exclusive| (exclusive.voters.len(), exclusive.lease_ms))
     };
     assert_eq!(lease("{ class: exclusive }"), Some((0, 10_000)));
@@ -42,31 +42,34 @@ fn exclusive_work_names_its_lease_and_no_voters() {
 }
 
 #[test]
-fn promises_that_contradict_one_another_are_named() {
+fn conflicting_partition_settings_are_reported() {
     for (partition, error) in [
         (
             "{ class: pinned, replace: lost }",
-            "14: spec.partition: with `class: pinned` nothing is replaced: leave `replace` out, or `class`",
+            "14: spec.partition: with `class: pinned`, replicas are never replaced: remove `replace` or \
+             `class`",
         ),
         (
             "{ replace: never, lostAfter: 5m }",
-            "14: spec.partition: where nothing is replaced nobody is lost: leave `lostAfter` out",
+            "14: spec.partition: `lostAfter` has no effect if replicas are never replaced: remove \
+             `lostAfter`",
         ),
         (
             "{ replace: surrogate, reconcile: keep-newest }",
-            "14: spec.partition: a surrogate gives back what it took: leave `reconcile` out",
+            "14: spec.partition: a surrogate always returns the slot to the original replica: remove \
+             `reconcile`",
         ),
         (
             "{ class: exclusive, unfenced: true, lostAfter: 1m }",
-            "14: spec.partition: with `class: exclusive` all follows from the lease: leave `lostAfter`, \
-             `stopAfter`, `replace` and `reconcile` out",
+            "14: spec.partition: with `class: exclusive`, the lease determines the behaviour: remove \
+             `lostAfter`, `stopAfter`, `replace` and `reconcile`",
         ),
-        ("{ lease: 10s }", "14: spec.partition: `lease` and `unfenced` are for `class: exclusive`"),
+        ("{ lease: 10s }", "14: spec.partition: `lease` and `unfenced` require `class: exclusive`"),
         ("{ stopAfter: 1s }", "27: spec.partition.stopAfter: 1s is out of bounds: 30s to 30d are allowed"),
         ("{ lostAfter: 31d }", "27: spec.partition.lostAfter: 31d is out of bounds: 1s to 30d are allowed"),
         ("{ lostafter: 5m }", "16: spec.partition: unknown field `lostafter`; did you mean `lostAfter`?"),
     ] {
-        let text = with("  env:", &format!("  partition: {partition}\n  env:"));
+        let text = error_with("  env:", &format!("  partition: {partition}\n  env:"));
         assert_eq!(text, format!("manifest:13:{error}"), "{partition}");
     }
 }

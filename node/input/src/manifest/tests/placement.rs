@@ -1,4 +1,4 @@
-//! Wishes and rules about places.
+//! Tests for placement preferences and constraints.
 
 use super::*;
 use orbweave_scheduler::policy::{Near, Policy, Preference, Spread, Target};
@@ -16,20 +16,21 @@ const PLACEMENT: &str = "\
       - { labels: [site=hamburg, tier=edge] }
       - { node: abababababababababababababababababababababababababababababababab, within: 1h }";
 
-/// Wishes and rules, with this in the place of the conditions.
-fn policy_of(placement: &str) -> Option<Policy> {
-    agreed(&WHOLE.replace(REQUIRES, placement)).policy
+/// Returns the placement policy of the full manifest with its `requires` line replaced by `placement`.
+fn parse_policy(placement: &str) -> Option<Policy> {
+    workload_spec(&FULL_MANIFEST.replace(REQUIRES, placement)).policy
 }
 
-/// With each of these lines in the place of the conditions, the error from its column on.
-fn placements_are_refused(cases: &[(&str, &str)]) {
+/// Asserts that replacing the `requires` line with each case's line yields its error, given from the column
+/// number onwards.
+fn assert_placement_errors(cases: &[(&str, &str)]) {
     for (line, error) in cases {
-        assert_eq!(with(REQUIRES, line), format!("manifest:10:{error}"), "{line}");
+        assert_eq!(error_with(REQUIRES, line), format!("manifest:10:{error}"), "{line}");
     }
 }
 
 #[test]
-fn wishes_and_rules_about_places_reach_the_mesh_as_they_were_written() {
+fn placement_policy_is_copied_to_the_workload_spec() {
     let name = |text: &str| text.parse::<WorkloadName>().unwrap();
     let prefers = |wants: &str, weight| Preference { wants: wants.parse().unwrap(), weight };
     let spread = |over: &str, at_most, max_skew| Spread { over: over.into(), at_most, max_skew };
@@ -46,14 +47,14 @@ fn wishes_and_rules_about_places_reach_the_mesh_as_they_were_written() {
         each_node: None,
     };
     assert_eq!(policy.beyond(), None);
-    assert_eq!(policy_of(PLACEMENT), Some(policy));
-    assert_eq!(policy_of(REQUIRES), None, "conditions are no policy");
-    assert_eq!(policy_of("prefers: []\n    spread: []\n    apartFrom: []\n    near: []"), None);
+    assert_eq!(parse_policy(PLACEMENT), Some(policy));
+    assert_eq!(parse_policy(REQUIRES), None, "`requires` alone creates no policy");
+    assert_eq!(parse_policy("prefers: []\n    spread: []\n    apartFrom: []\n    near: []"), None);
 }
 
 #[test]
-fn one_on_each_node_is_said_in_the_place_of_a_number() {
-    let spec = agreed(&WHOLE.replace("replicas: 3", "replicas: each-node"));
+fn each_node_is_accepted_instead_of_a_replica_count() {
+    let spec = workload_spec(&FULL_MANIFEST.replace("replicas: 3", "replicas: each-node"));
     assert!(spec.is_on_each_node());
     assert_eq!(spec.policy(), &Policy::on_each_node());
     assert_eq!(spec.replicas as usize, limit::MEMBERS_MAX);
@@ -61,8 +62,8 @@ fn one_on_each_node_is_said_in_the_place_of_a_number() {
 }
 
 #[test]
-fn fields_of_a_wish_that_are_unknown_or_missing_are_named() {
-    placements_are_refused(&[
+fn unknown_and_missing_placement_fields_are_reported() {
+    assert_placement_errors(&[
         ("prefer: []", "5: spec.placement: unknown field `prefer`; did you mean `prefers`?"),
         (
             "prefers: [{ want: [a] }]",
@@ -82,8 +83,8 @@ fn fields_of_a_wish_that_are_unknown_or_missing_are_named() {
 }
 
 #[test]
-fn what_a_wish_may_say_is_bounded() {
-    placements_are_refused(&[
+fn placement_values_are_validated() {
+    assert_placement_errors(&[
         (
             "prefers: [{ wants: [a], weight: 0 }]",
             "37: spec.placement.prefers[0].weight: 0 is out of bounds: 1 to 100 are allowed",
@@ -115,8 +116,8 @@ fn what_a_wish_may_say_is_bounded() {
         ),
         (
             "spread: [{ over: a=b }]",
-            "22: spec.placement.spread[0].over: \"a=b\" is no label's key: 1 to 63 letters, digits, '-', \
-             '_', '.' and '/', or `node` for the nodes themselves",
+            "22: spec.placement.spread[0].over: \"a=b\" is not a valid label key: use 1 to 63 letters, \
+             digits, '-', '_', '.' and '/', or `node` for individual nodes",
         ),
         (
             "apartFrom: [db, Cache]",
@@ -127,15 +128,17 @@ fn what_a_wish_may_say_is_bounded() {
 }
 
 #[test]
-fn near_takes_one_target_that_there_can_be() {
-    placements_are_refused(&[
+fn near_requires_exactly_one_valid_target() {
+    assert_placement_errors(&[
         (
             "near: [{ workload: db, node: abababababababababababababababababababababababababababababababab }]",
-            "12: spec.placement.near[0]: one of `workload`, `labels` and `node` is needed, but 2 were given",
+            "12: spec.placement.near[0]: exactly one of `workload`, `labels` and `node` is required, but 2 \
+             were given",
         ),
         (
             "near: [{ within: 20ms }]",
-            "12: spec.placement.near[0]: one of `workload`, `labels` and `node` is needed, but 0 were given",
+            "12: spec.placement.near[0]: exactly one of `workload`, `labels` and `node` is required, but 0 \
+             were given",
         ),
         (
             "near: [{ workload: Db }]",
@@ -161,26 +164,27 @@ fn near_takes_one_target_that_there_can_be() {
         ),
         (
             "near: [{ workload: db, within: 20 }]",
-            "36: spec.placement.near[0].within: \"20\" is no length of time: write 500ms, 10s, 5m, 1h, 7d or \
-             a sum such as 1h30m",
+            "36: spec.placement.near[0].within: \"20\" is not a valid duration: write 500ms, 10s, 5m, 1h, \
+             7d or a sum such as 1h30m",
         ),
     ]);
 }
 
 #[test]
-fn the_number_of_wishes_is_bounded() {
-    for (field, item, allowed, what) in [
+fn number_of_placement_rules_is_limited() {
+    for (field, item, allowed, item_name) in [
         ("prefers", "{ wants: [a] }", 16, "preferences"),
         ("spread", "{ over: a }", 4, "labels to spread over"),
         ("apartFrom", "a", 16, "workloads"),
-        ("near", "{ workload: a }", 4, "places"),
+        ("near", "{ workload: a }", 4, "targets"),
     ] {
         let list = |n: usize| format!("{field}: [{}]", vec![item; n].join(", "));
-        assert!(policy_of(&list(allowed)).is_some(), "{field}");
+        assert!(parse_policy(&list(allowed)).is_some(), "{field}");
         let (given, column) = (allowed + 1, 7 + field.len());
         let error = format!(
-            "manifest:10:{column}: spec.placement.{field}: {given} {what} are more than the {allowed} allowed"
+            "manifest:10:{column}: spec.placement.{field}: too many {item_name}: {given}, but the limit is \
+             {allowed}"
         );
-        assert_eq!(with(REQUIRES, &list(given)), error);
+        assert_eq!(error_with(REQUIRES, &list(given)), error);
     }
 }

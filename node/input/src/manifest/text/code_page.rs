@@ -1,14 +1,16 @@
-//! Which code page a text that is no UTF-8 was probably written in. It is only told to people, with
-//! a line of theirs as it reads in that page, and never used to read a file.
+//! Guesses the legacy code page of a text that is not UTF-8.
+//!
+//! The guess is only shown in an error message, with one line decoded as a sample. It is never used to read a
+//! file.
 
 use encoding_rs::{BIG5, EUC_JP, EUC_KR, Encoding, GBK, KOI8_R, SHIFT_JIS, WINDOWS_1251, WINDOWS_1252};
 
-/// So many bytes are looked at.
+/// Maximum number of bytes examined.
 const SAMPLE_BYTES_MAX: usize = 64 * 1024;
-/// So much of a line is shown.
+/// Maximum number of characters shown from a line.
 const SHOWN_CHARS_MAX: usize = 60;
 
-/// A code page, under the names by which people and `iconv` know it.
+/// A code page, with its display name and its `iconv` name.
 pub(super) struct CodePage {
     pub(super) name: &'static str,
     pub(super) iconv: &'static str,
@@ -28,66 +30,69 @@ const KOREAN: CodePage = page("the Korean code page 949", "CP949", EUC_KR);
 const CHINESE: CodePage = page("GBK", "GBK", GBK);
 const CHINESE_TRADITIONAL: CodePage = page("Big5", "BIG5", BIG5);
 
-/// Syllables that make up more than half of what is written in Korean.
+/// The syllables that make up more than half of written Korean.
 const KOREAN_FREQUENT: &str = "이다는의에을가고하를은지기사도한로서자리대나시어아스인라정수해일부전제공국장보관원과안동세상경유주구그들\
                                만여개비요적조성연선내모신화우오진마계";
 
 impl CodePage {
-    /// The beginning of a line as it reads in this page.
-    pub(super) fn read(&self, line: &[u8]) -> String {
+    /// Decodes the start of a line in this code page, for display.
+    pub(super) fn decode_preview(&self, line: &[u8]) -> String {
         self.encoding.decode_without_bom_handling(line).0.trim().chars().take(SHOWN_CHARS_MAX).collect()
     }
 
-    fn decoded(&self, bytes: &[u8]) -> Option<String> {
+    fn decode_non_ascii(&self, bytes: &[u8]) -> Option<String> {
         let text = self.encoding.decode_without_bom_handling_and_without_replacement(bytes)?;
         Some(text.chars().filter(|c| !c.is_ascii()).collect())
     }
 }
 
-/// The code page that fits best.
-pub(super) fn likely(bytes: &[u8]) -> CodePage {
-    // Whole lines: a character of two bytes is not cut.
+/// Returns the code page that best fits `bytes`.
+pub(super) fn guess(bytes: &[u8]) -> CodePage {
+    // Sample whole lines, so that no two-byte character is split.
     let sample = match bytes.get(..SAMPLE_BYTES_MAX) {
         Some(sample) => &sample[..sample.iter().rposition(|b| *b == b'\n').unwrap_or(sample.len())],
         None => bytes,
     };
     let kana = |c: char| matches!(c, '\u{3041}'..='\u{30fe}');
     for japanese in [JAPANESE, JAPANESE_UNIX] {
-        if japanese.decoded(sample).is_some_and(|text| most(text.chars(), 3, kana)) {
+        if japanese.decode_non_ascii(sample).is_some_and(|text| is_frequent(text.chars(), 3, kana)) {
             return japanese;
         }
     }
-    // Letters of other scripts stand together; those with accents stand among plain ones.
+    // Letters of non-Latin scripts occur in runs, whereas accented letters occur among ASCII letters.
     let high: Vec<u8> = sample.iter().copied().filter(|b| *b >= 0x80).collect();
-    let together = sample.split(|b| *b < 0x80).map(<[u8]>::len).filter(|run| *run > 2).sum::<usize>();
-    if together * 2 < high.len() {
+    let in_runs = sample.split(|b| *b < 0x80).map(<[u8]>::len).filter(|run| *run > 2).sum::<usize>();
+    if in_runs * 2 < high.len() {
         return WESTERN;
     }
-    // Small letters are the most, and each alphabet has them in one row of its table.
-    let within = |row: std::ops::RangeInclusive<u8>| {
+    // Most letters are lower case, and each Cyrillic code page has those in one contiguous range.
+    let mostly_in = |row: std::ops::RangeInclusive<u8>| {
         high.iter().filter(|b| row.contains(b)).count() * 4 > high.len() * 3
     };
-    if within(0xe0..=0xff) {
+    if mostly_in(0xe0..=0xff) {
         return CYRILLIC;
     }
-    if within(0xc0..=0xdf) {
+    if mostly_in(0xc0..=0xdf) {
         return CYRILLIC_UNIX;
     }
-    // Chinese reads as Korean too, but hardly with the syllables of which Korean mostly consists.
-    if KOREAN.decoded(sample).is_some_and(|text| most(text.chars(), 4, |c| KOREAN_FREQUENT.contains(c))) {
+    // Chinese text also decodes as Korean, but rarely yields the common Korean syllables.
+    if KOREAN
+        .decode_non_ascii(sample)
+        .is_some_and(|text| is_frequent(text.chars(), 4, |c| KOREAN_FREQUENT.contains(c)))
+    {
         return KOREAN;
     }
-    if CHINESE.decoded(sample).is_some() { CHINESE } else { CHINESE_TRADITIONAL }
+    if CHINESE.decode_non_ascii(sample).is_some() { CHINESE } else { CHINESE_TRADITIONAL }
 }
 
-/// Whether at least one in `of` characters is such, and there are any.
-fn most(characters: impl Iterator<Item = char>, of: usize, is_such: fn(char) -> bool) -> bool {
-    let (mut all, mut such) = (0, 0);
+/// Returns whether `characters` is non-empty and at least one in `one_in` of them satisfies `predicate`.
+fn is_frequent(characters: impl Iterator<Item = char>, one_in: usize, predicate: fn(char) -> bool) -> bool {
+    let (mut total, mut matching) = (0, 0);
     for character in characters {
-        all += 1;
-        such += usize::from(is_such(character));
+        total += 1;
+        matching += usize::from(predicate(character));
     }
-    all > 0 && such * of >= all
+    total > 0 && matching * one_in >= total
 }
 
 #[cfg(test)]
@@ -95,7 +100,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn texts_of_several_languages_are_told_apart() {
+    fn code_pages_of_several_languages_are_detected() {
         for (text, page) in [
             ("name: Grüße aus Köln, déjà vu, año 5 €", WESTERN),
             ("name: Сервис приветствия для Москвы", CYRILLIC),
@@ -108,8 +113,8 @@ mod tests {
         ] {
             let (bytes, _, lossy) = page.encoding.encode(text);
             assert!(!lossy, "{text}");
-            let found = likely(&bytes);
-            assert_eq!((found.name, found.read(&bytes)), (page.name, text.to_owned()));
+            let found = guess(&bytes);
+            assert_eq!((found.name, found.decode_preview(&bytes)), (page.name, text.to_owned()));
         }
     }
 }

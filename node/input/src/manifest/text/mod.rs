@@ -1,7 +1,7 @@
-//! From a file's bytes to its text, whichever editor wrote it.
+//! Decodes a text file in any Unicode encoding.
 //!
-//! What a file says of its encoding is followed. Where it says nothing and is no UTF-8, nobody can
-//! know what its letters are: the error names the likely code page and how to save it anew.
+//! A byte-order mark determines the encoding. A file in a legacy code page cannot be decoded reliably, so the
+//! error names the likely code page and explains how to convert the file.
 
 mod binary;
 mod code_page;
@@ -12,61 +12,68 @@ use encoding_rs::{Encoding, UTF_16BE, UTF_16LE};
 use std::borrow::Cow;
 use std::str::Utf8Error;
 
-/// How many bytes a character of a text may take on disk: UTF-32 has four.
-pub(super) const BYTES_A_CHARACTER_MAX: usize = 4;
+/// Maximum number of bytes per character on disk. UTF-32 uses four.
+pub(super) const BYTES_PER_CHAR_MAX: usize = 4;
 
-const UTF8_MARK: &[u8] = b"\xef\xbb\xbf";
+const UTF8_BOM: &[u8] = b"\xef\xbb\xbf";
 
-/// How the characters of a file are written down.
+/// The Unicode encoding of a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Form {
+enum UnicodeEncoding {
     Utf8,
     Utf16(&'static Encoding),
     Utf32 { is_big_endian: bool },
 }
 
-/// Reads the bytes of a text file. Its lines end with `\n`, whatever ended them before.
+/// Decodes the bytes of a text file, and converts all line endings to `\n`.
 pub fn decode(bytes: &[u8]) -> Result<String, ManifestError> {
-    if let Some(kind) = binary::kind(bytes) {
-        return Err(ManifestError::new(format!("this is {kind}, and no text")).help(binary::help(kind)));
+    if let Some(kind) = binary::detect_type(bytes) {
+        return Err(ManifestError::new(format!("this is {kind}, not a text file")).help(binary::help(kind)));
     }
-    let (form, bytes) = form(bytes);
-    let text = match form {
-        Form::Utf8 => match std::str::from_utf8(bytes) {
+    let (file_encoding, bytes) = detect_encoding(bytes);
+    let text = match file_encoding {
+        UnicodeEncoding::Utf8 => match std::str::from_utf8(bytes) {
             Ok(text) => text.to_owned(),
-            Err(error) => return Err(no_utf8(bytes, &error)),
+            Err(error) => return Err(invalid_utf8_error(bytes, &error)),
         },
-        Form::Utf16(encoding) => encoding
+        UnicodeEncoding::Utf16(encoding) => encoding
             .decode_without_bom_handling_and_without_replacement(bytes)
-            .ok_or_else(|| damaged("UTF-16"))?
+            .ok_or_else(|| invalid_encoding_error("UTF-16"))?
             .into_owned(),
-        Form::Utf32 { is_big_endian } => utf32(bytes, is_big_endian).ok_or_else(|| damaged("UTF-32"))?,
+        UnicodeEncoding::Utf32 { is_big_endian } => {
+            decode_utf32(bytes, is_big_endian).ok_or_else(|| invalid_encoding_error("UTF-32"))?
+        }
     };
     if let Some((before, _)) = text.split_once('\0') {
-        return Err(ManifestError::at(end_of(before), "there is a zero byte, which no text has")
-            .help("give the path of a text file, or save this one anew"));
+        return Err(ManifestError::at(
+            end_position(before),
+            "found a NUL byte, which is not valid in a text file",
+        )
+        .help("give the path of a text file, or save this one again"));
     }
-    Ok(lines_of(&text).into_owned())
+    Ok(normalize_line_endings(&text).into_owned())
 }
 
-/// The form of a file and what follows its byte-order mark. Without a mark it is told by the zero
-/// bytes beside its first character, which is one of ASCII in all that is read here.
-fn form(bytes: &[u8]) -> (Form, &[u8]) {
-    let utf32 = |is_big_endian| Form::Utf32 { is_big_endian };
+/// Detects a file's encoding, and returns it with the bytes after the byte-order mark.
+///
+/// Without a mark, the zero bytes around the first character determine the encoding. That character is ASCII
+/// in all supported file formats.
+fn detect_encoding(bytes: &[u8]) -> (UnicodeEncoding, &[u8]) {
+    let utf32 = |is_big_endian| UnicodeEncoding::Utf32 { is_big_endian };
     match bytes {
         [0xff, 0xfe, 0, 0, rest @ ..] => (utf32(false), rest),
         [0, 0, 0xfe, 0xff, rest @ ..] => (utf32(true), rest),
-        [0xff, 0xfe, rest @ ..] => (Form::Utf16(UTF_16LE), rest),
-        [0xfe, 0xff, rest @ ..] => (Form::Utf16(UTF_16BE), rest),
+        [0xff, 0xfe, rest @ ..] => (UnicodeEncoding::Utf16(UTF_16LE), rest),
+        [0xfe, 0xff, rest @ ..] => (UnicodeEncoding::Utf16(UTF_16BE), rest),
         [1..=255, 0, 0, 0, ..] => (utf32(false), bytes),
         [0, 0, 0, 1..=255, ..] => (utf32(true), bytes),
-        [1..=255, 0, ..] => (Form::Utf16(UTF_16LE), bytes),
-        [0, 1..=255, ..] => (Form::Utf16(UTF_16BE), bytes),
-        _ => (Form::Utf8, bytes.strip_prefix(UTF8_MARK).unwrap_or(bytes)),
+        [1..=255, 0, ..] => (UnicodeEncoding::Utf16(UTF_16LE), bytes),
+        [0, 1..=255, ..] => (UnicodeEncoding::Utf16(UTF_16BE), bytes),
+        _ => (UnicodeEncoding::Utf8, bytes.strip_prefix(UTF8_BOM).unwrap_or(bytes)),
     }
 }
 
-fn utf32(bytes: &[u8], is_big_endian: bool) -> Option<String> {
+fn decode_utf32(bytes: &[u8], is_big_endian: bool) -> Option<String> {
     let (characters, rest) = bytes.as_chunks::<4>();
     let number = |four: &[u8; 4]| {
         if is_big_endian { u32::from_be_bytes(*four) } else { u32::from_le_bytes(*four) }
@@ -75,57 +82,57 @@ fn utf32(bytes: &[u8], is_big_endian: bool) -> Option<String> {
     text.filter(|_| rest.is_empty())
 }
 
-fn damaged(form: &str) -> ManifestError {
-    ManifestError::new(format!("this is {form} by its first bytes, but not all of it"))
-        .help("open it in an editor and save it anew as UTF-8")
+fn invalid_encoding_error(encoding: &str) -> ManifestError {
+    ManifestError::new(format!("the file starts as {encoding}, but contains invalid data"))
+        .help("open it in an editor and save it again as UTF-8")
 }
 
-/// The error for bytes that are no UTF-8: where the first of them is, and what it may have been.
-fn no_utf8(bytes: &[u8], error: &Utf8Error) -> ManifestError {
+/// Builds the error for invalid UTF-8, with the position of the first invalid byte and the likely cause.
+fn invalid_utf8_error(bytes: &[u8], error: &Utf8Error) -> ManifestError {
     let (before, after) = bytes.split_at(error.valid_up_to());
     let before = String::from_utf8_lossy(before);
-    let place = end_of(&before);
-    // A single byte at the end may as well be the last letter of a code page.
+    let place = end_position(&before);
+    // A single trailing byte may instead be a letter in a legacy code page.
     if error.error_len().is_none() && (after.len() > 1 || !before.is_ascii()) {
         return ManifestError::at(place, "the file ends in the middle of a character")
-            .help("it was cut off: copy or save it anew");
+            .help("it was truncated: copy or save it again");
     }
     let byte = after.first().copied().unwrap_or_default();
-    let message = format!("the byte 0x{byte:02X} is no UTF-8");
+    let message = format!("the byte 0x{byte:02X} is not valid UTF-8");
     let lossy = String::from_utf8_lossy(bytes);
     let count = |wanted: fn(char) -> bool| lossy.chars().filter(|c| wanted(*c)).count();
     if count(|c| !c.is_ascii() && c != char::REPLACEMENT_CHARACTER)
         > count(|c| c == char::REPLACEMENT_CHARACTER)
     {
-        // To convert all of it would spoil what is right.
+        // Converting the whole file would corrupt its valid characters.
         return ManifestError::at(place, format!("{message}, though the rest of the file is"))
-            .help("type this letter anew, and save the file as UTF-8");
+            .help("retype this character, and save the file as UTF-8");
     }
-    let page = code_page::likely(bytes);
-    let begin =
+    let page = code_page::guess(bytes);
+    let line_start =
         bytes[..error.valid_up_to()].iter().rposition(|b| matches!(b, b'\n' | b'\r')).map_or(0, |at| at + 1);
-    let line = bytes[begin..].split(|b| matches!(b, b'\n' | b'\r')).next().unwrap_or_default();
+    let line = bytes[line_start..].split(|b| matches!(b, b'\n' | b'\r')).next().unwrap_or_default();
     ManifestError::at(
         place,
         format!(
             "{message}: the file is probably in {}, in which this line is {:?}",
             page.name,
-            page.read(line)
+            page.decode_preview(line)
         ),
     )
     .help(format!(
-        "save it anew as UTF-8 in its editor, or convert it: iconv -f {} -t UTF-8 OLD > NEW",
+        "save it as UTF-8 in its editor, or convert it: iconv -f {} -t UTF-8 OLD > NEW",
         page.iconv
     ))
 }
 
-/// Where a text ends.
-fn end_of(text: &str) -> Place {
-    Place { line: 1, column: 1 }.after(&lines_of(text))
+/// Returns the position just after the end of `text`.
+fn end_position(text: &str) -> Place {
+    Place { line: 1, column: 1 }.after(&normalize_line_endings(text))
 }
 
-/// The text with `\n` at the end of each line.
-fn lines_of(text: &str) -> Cow<'_, str> {
+/// Converts all line endings to `\n`.
+fn normalize_line_endings(text: &str) -> Cow<'_, str> {
     if !text.contains('\r') {
         return Cow::Borrowed(text);
     }
@@ -151,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn every_unicode_form_gives_the_same_text_with_a_mark_and_without() {
+    fn every_unicode_encoding_decodes_with_and_without_a_bom() {
         let marked = format!("\u{feff}{TEXT}");
         for text in [TEXT, &marked] {
             for bytes in [
@@ -169,32 +176,34 @@ mod tests {
     }
 
     #[test]
-    fn lines_may_end_as_on_windows_and_on_old_macs() {
+    fn crlf_and_cr_line_endings_are_normalized() {
         assert_eq!(decode(b"a\r\nb\rc\n\r\nd").unwrap(), "a\nb\nc\n\nd");
     }
 
     #[test]
-    fn a_code_page_is_named_with_the_place_of_its_first_letter_and_what_the_line_reads() {
-        let said = error(b"kind: Service\r\n# gr\xfc\xdfe\n");
+    fn code_page_error_gives_the_position_and_the_decoded_line() {
+        let message = error(b"kind: Service\r\n# gr\xfc\xdfe\n");
         assert_eq!(
-            said,
-            "manifest:2:5: the byte 0xFC is no UTF-8: the file is probably in Windows-1252, in which this \
-             line is \
-             \"# grüße\"; save it anew as UTF-8 in its editor, or convert it: iconv -f CP1252 -t UTF-8 OLD \
-             > NEW"
+            message,
+            "manifest:2:5: the byte 0xFC is not valid UTF-8: the file is probably in Windows-1252, in which \
+             this line is \"# grüße\"; save it as UTF-8 in its editor, or convert it: iconv -f CP1252 -t \
+             UTF-8 OLD > NEW"
         );
     }
 
     #[test]
-    fn one_wrong_byte_among_right_ones_is_not_to_be_converted() {
-        let said = error(
+    fn conversion_is_not_suggested_for_mostly_valid_utf8() {
+        let message = error(
             "a: ü ö é\nb: ".as_bytes().iter().chain(b"\xe9t\xe9\n").copied().collect::<Vec<_>>().as_slice(),
         );
-        assert!(said.starts_with("manifest:2:4: the byte 0xE9 is no UTF-8, though the rest"), "{said}");
+        assert!(
+            message.starts_with("manifest:2:4: the byte 0xE9 is not valid UTF-8, though the rest"),
+            "{message}"
+        );
     }
 
     #[test]
-    fn what_is_damaged_or_cut_off_is_named() {
+    fn corrupt_and_truncated_files_are_reported() {
         assert!(
             error("ä: é".as_bytes().split_last().unwrap().1).contains("ends in the middle of a character")
         );
@@ -202,15 +211,15 @@ mod tests {
         odd.push(b'x');
         assert!(error(&odd).contains("UTF-16"), "{}", error(&odd));
         assert!(error(b"a\0\0\0b\0\0").contains("UTF-32"));
-        assert!(error(b"ab\0c").starts_with("manifest:1:3: there is a zero byte"));
+        assert!(error(b"ab\0c").starts_with("manifest:1:3: found a NUL byte"));
     }
 
     #[test]
-    fn what_is_no_text_is_named_by_its_kind() {
+    fn binary_file_is_reported_with_its_type() {
         assert_eq!(
             error(b"\0asm\x0d\0\x01\0"),
-            "manifest: this is a WebAssembly component, and no text; name its file in `spec.component` of a \
-             manifest"
+            "manifest: this is a WebAssembly component, not a text file; put its path in `spec.component` \
+             of a manifest"
         );
         assert!(error(b"PK\x03\x04....").contains("this is a ZIP archive"));
         assert!(error(b"{\\rtf1\\ansi}").contains("save it as plain text"));

@@ -1,7 +1,7 @@
-//! The keys that sign requests to a bucket.
+//! Reads the credentials that sign S3 requests.
 
-use crate::connect::Exit;
-use crate::login::{self, Login, Secret};
+use crate::connect::Egress;
+use crate::login::{self, Login, SecretRef};
 use async_trait::async_trait;
 use object_store::aws::AwsCredential;
 use object_store::{CredentialProvider, Error, Result};
@@ -9,11 +9,12 @@ use orbweave_model::Server;
 use std::fmt;
 use std::sync::Arc;
 
-/// The secret is read for each request, so that new keys need no restart.
+/// A provider of S3 credentials. It reads the secret for each request, so that rotating keys needs no
+/// restart.
 pub(super) struct Credentials {
-    pub secret: Secret,
+    pub secret: SecretRef,
     pub server: Server,
-    pub exit: Arc<Exit>,
+    pub egress: Arc<Egress>,
 }
 
 impl fmt::Debug for Credentials {
@@ -24,11 +25,12 @@ impl fmt::Debug for Credentials {
 
 impl Credentials {
     pub async fn read(&self) -> std::result::Result<AwsCredential, String> {
-        let keys = keys(&login::read(&self.secret, std::slice::from_ref(&self.server), &self.exit).await?);
-        // The signer puts these into headers.
+        let keys =
+            parse_keys(&login::read(&self.secret, std::slice::from_ref(&self.server), &self.egress).await?);
+        // The signer puts these values into headers, so they must be printable.
         let is_printable = |text: &String| text.bytes().all(|byte| byte.is_ascii_graphic());
         if keys.key_id.is_empty() || ![&keys.key_id].into_iter().chain(&keys.token).all(is_printable) {
-            return Err(format!("the secret {} holds no access key: write KEY:SECRET", self.secret.1));
+            return Err(format!("the secret {} contains no access key: write KEY:SECRET", self.secret.1));
         }
         Ok(keys)
     }
@@ -39,12 +41,15 @@ impl CredentialProvider for Credentials {
     type Credential = AwsCredential;
 
     async fn get_credential(&self) -> Result<Arc<AwsCredential>> {
-        self.read().await.map(Arc::new).map_err(|why| Error::Generic { store: "S3", source: why.into() })
+        self.read()
+            .await
+            .map(Arc::new)
+            .map_err(|reason| Error::Generic { store: "S3", source: reason.into() })
     }
 }
 
-/// Reads `KEY:SECRET`, or the output of Amazon's tools: variables, a profile or JSON.
-fn keys(login: &Login) -> AwsCredential {
+/// Parses `KEY:SECRET`, or the output of the AWS tools: environment variables, a profile or JSON.
+fn parse_keys(login: &Login) -> AwsCredential {
     let field = |name: &str| {
         login.text.split(['\n', ',', '{', '}']).find_map(|line| {
             let (key, value) = line.split_once(['=', ':'])?;
@@ -54,11 +59,12 @@ fn keys(login: &Login) -> AwsCredential {
                 .then(|| value.trim().trim_matches(['"', '\'']).to_owned())
         })
     };
-    // There is no second attempt here, so only the escapes that Amazon's keys need in a URL are decoded.
+    // Only one form of the password can be tried, so it is decoded only if all its escapes are ones that AWS
+    // keys need in a URL.
     let is_escape =
         |rest: &str| ["2F", "2B", "3D"].iter().any(|code| rest.to_ascii_uppercase().starts_with(code));
     let is_encoded = login.password.split('%').skip(1).all(is_escape);
-    let mut passwords = login.passwords().into_iter();
+    let mut passwords = login.candidates().into_iter();
     let (user, password) = if is_encoded { passwords.next() } else { passwords.last() }.unwrap_or_default();
     AwsCredential {
         key_id: field("accesskeyid").or(user).unwrap_or_default(),
@@ -72,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_are_read_as_amazons_tools_print_them() {
+    fn keys_are_parsed_from_aws_tool_output() {
         for text in [
             "export AWS_ACCESS_KEY_ID=AKIA\nexport AWS_SECRET_ACCESS_KEY=\"a/b\"\nexport AWS_SESSION_TOKEN=t==\n",
             "[default]\r\naws_access_key_id = AKIA\r\naws_secret_access_key = a/b\r\naws_session_token = t==",
@@ -80,7 +86,7 @@ mod tests {
         ] {
             let mut login = Login::default();
             login.text = text.to_owned();
-            let AwsCredential { key_id, secret_key, token } = keys(&login);
+            let AwsCredential { key_id, secret_key, token } = parse_keys(&login);
             assert_eq!((&*key_id, &*secret_key, token.as_deref()), ("AKIA", "a/b", Some("t==")), "{text}");
         }
     }

@@ -1,5 +1,5 @@
-//! Lists a bucket's keys. `object_store` fails a whole list at one key that is no path, and reports a folder marker
-//! as an object, so this request is ours.
+//! Lists a bucket's keys without `object_store`, which fails the whole listing if one key is not a valid
+//! path, and reports directory markers as objects.
 
 use super::Bucket;
 use crate::limit;
@@ -10,7 +10,8 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_perc
 use serde::Deserialize;
 use std::time::Duration;
 
-/// A page has at most 1,000 keys of 1,024 bytes, each perhaps tripled by its encoding.
+/// Maximum size of a listing response. A page has at most 1,000 keys of 1,024 bytes, and encoding may triple
+/// their size.
 const PAGE_BYTES_MAX: usize = 8 << 20;
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
@@ -19,8 +20,11 @@ const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'
 pub(super) enum ListError {
     #[error("the server has no bucket at {0}: create it, or correct the address")]
     NoBucket(String),
-    /// The login is valid, or none is needed, and it may not list.
-    #[error("the server denies the list (AccessDenied): see its login in `secret`, and its permissions")]
+    /// The credentials are valid or not required, but listing is not permitted.
+    #[error(
+        "the server denied the listing (AccessDenied): check the credentials in `secret` and their \
+         permissions"
+    )]
     Denied,
     #[error("{0}")]
     Transient(String),
@@ -28,16 +32,16 @@ pub(super) enum ListError {
     Other(String),
 }
 
-/// The root element of a response.
+/// The root XML element of a listing response.
 #[derive(Deserialize)]
-enum Response {
-    ListBucketResult(Listed),
-    Error(Refusal),
+enum ListResponse {
+    ListBucketResult(Listing),
+    Error(ErrorResponse),
 }
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct Listed {
+struct Listing {
     #[serde(default)]
     contents: Vec<Entry>,
     encoding_type: Option<String>,
@@ -52,16 +56,16 @@ struct Entry {
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct Refusal {
+struct ErrorResponse {
     code: String,
 }
 
-/// Some keys, and the token for the next ones.
+/// One page of keys, and the continuation token for the next page.
 pub(super) type Page = (Vec<String>, Option<String>);
 
 impl Bucket {
-    /// Up to `count` keys below the prefix.
-    pub(super) async fn page(&self, token: Option<&str>, count: usize) -> Result<Page, ListError> {
+    /// Lists up to `count` keys under the prefix, retrying transient errors.
+    pub(super) async fn list_page(&self, token: Option<&str>, count: usize) -> Result<Page, ListError> {
         let mut retries = 0;
         loop {
             match self.request_page(token, count).await {
@@ -83,7 +87,7 @@ impl Bucket {
         for (name, value) in [("prefix", prefix), ("continuation-token", token)] {
             url.extend(value.map(|value| format!("&{name}={}", utf8_percent_encode(value, ESCAPED))));
         }
-        let other = |error: &dyn std::error::Error| ListError::Other(super::innermost(error));
+        let other = |error: &dyn std::error::Error| ListError::Other(super::root_cause(error));
         let mut request = HttpRequest::new(HttpRequestBody::empty());
         *request.uri_mut() = url.parse().map_err(|error| other(&error))?;
         if let Some(credentials) = &shared.credentials {
@@ -93,40 +97,42 @@ impl Bucket {
         }
         let response = shared.transport.call(request).await.map_err(|error| match error.kind() {
             HttpErrorKind::Unknown => other(&error),
-            _ => ListError::Transient(super::innermost(&error)),
+            _ => ListError::Transient(super::root_cause(&error)),
         })?;
         let status = response.status();
         let body = Limited::new(response.into_body(), PAGE_BYTES_MAX).collect().await;
-        let body = body.map_err(|error| ListError::Transient(super::innermost(&*error)))?.to_bytes();
-        // Only the code is shown: servers repeat the login's key in their messages.
+        let body = body.map_err(|error| ListError::Transient(super::root_cause(&*error)))?.to_bytes();
+        // Show only the error code, because servers echo the access key in their messages.
         let code = match quick_xml::de::from_reader(&body[..]) {
-            Ok(Response::ListBucketResult(listed)) if status.is_success() => return Ok(listed.into_page()),
-            Ok(Response::Error(Refusal { code })) => {
+            Ok(ListResponse::ListBucketResult(listing)) if status.is_success() => {
+                return Ok(listing.into_page());
+            }
+            Ok(ListResponse::Error(ErrorResponse { code })) => {
                 code.chars().filter(char::is_ascii_alphanumeric).take(64).collect()
             }
             _ => String::new(),
         };
-        let answer = format!("{status} {code}");
-        let answer = answer.trim_end();
+        let status_text = format!("{status} {code}");
+        let status_text = status_text.trim_end();
         Err(match status.as_u16() {
             404 if code == "NoSuchBucket" => ListError::NoBucket(shared.address.bucket_url.clone()),
             200 | 404 => {
                 ListError::Other(format!("{} is not a bucket that can be listed", shared.address.bucket_url))
             }
             403 if code == "AccessDenied" => ListError::Denied,
-            301 | 307 => {
-                ListError::Other(format!("the bucket is at another host or in another region ({answer})"))
-            }
-            400 | 401 | 403 => ListError::Other(format!(
-                "the server refused it ({answer}): see its login in `secret`, and its `region`"
+            301 | 307 => ListError::Other(format!(
+                "the bucket is at another host or in another region ({status_text})"
             )),
-            429 | 500 | 502.. => ListError::Transient(format!("the server responds with {answer}")),
-            _ => ListError::Other(format!("the server responds with {answer}")),
+            400 | 401 | 403 => ListError::Other(format!(
+                "the server refused the request ({status_text}): check the credentials in `secret`, and `region`"
+            )),
+            429 | 500 | 502.. => ListError::Transient(format!("the server responded with {status_text}")),
+            _ => ListError::Other(format!("the server responded with {status_text}")),
         })
     }
 }
 
-impl Listed {
+impl Listing {
     fn into_page(self) -> Page {
         let is_encoded = self.encoding_type.as_deref() == Some("url");
         let decode = |Entry { key }| match is_encoded {

@@ -17,7 +17,7 @@ use std::pin::Pin;
 use std::sync::{Mutex, PoisonError};
 use std::task::{Context, Poll};
 
-/// Requests to one server.
+/// An adapter that sends the S3 client's requests to one server through the workload's HTTP client.
 #[derive(Clone)]
 pub(super) struct Transport(pub Client);
 
@@ -36,16 +36,16 @@ impl HttpConnector for Transport {
 #[async_trait]
 impl HttpService for Transport {
     async fn call(&self, request: HttpRequest) -> std::result::Result<HttpResponse, HttpError> {
-        // Its bytes are in memory: reading them does not fail.
+        // The body is in memory, so reading it cannot fail.
         let request = request.map(|body| body.map_err(|_| Code::InternalError(None)).boxed_unsync());
         let response =
-            self.0.send(request, Timeouts::each(limit::BUCKET_ANSWER)).await.map_err(of_failure)?;
+            self.0.send(request, Timeouts::each(limit::BUCKET_ANSWER)).await.map_err(to_http_error)?;
         Ok(response.map(|body| HttpResponseBody::new(SyncBody(Mutex::new(body)))))
     }
 }
 
-/// The kind says whether another attempt may help.
-fn of_failure(HttpFailure { code, why }: HttpFailure) -> HttpError {
+/// Converts a failure into the S3 client's error type, whose kind determines whether the request is retried.
+fn to_http_error(HttpFailure { code, why }: HttpFailure) -> HttpError {
     let kind = match code {
         Code::ConnectionRefused | Code::ConnectionTimeout | Code::DnsTimeout => HttpErrorKind::Connect,
         Code::HttpResponseTimeout | Code::ConnectionReadTimeout => HttpErrorKind::Timeout,
@@ -55,7 +55,7 @@ fn of_failure(HttpFailure { code, why }: HttpFailure) -> HttpError {
     HttpError::new(kind, std::io::Error::other(why.unwrap_or_else(|| format!("{code:?}"))))
 }
 
-/// Makes a body `Sync`, which this client requires. Only one task reads it.
+/// A wrapper that makes a body `Sync`, as the S3 client requires. Only one task reads it.
 struct SyncBody(Mutex<HttpBody>);
 
 impl SyncBody {
@@ -72,7 +72,7 @@ impl Body for SyncBody {
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<std::result::Result<Frame<Bytes>, HttpError>>> {
-        self.body().poll_frame(cx).map_err(|code| of_failure(code.into()))
+        self.body().poll_frame(cx).map_err(|code| to_http_error(code.into()))
     }
 
     fn size_hint(&self) -> SizeHint {

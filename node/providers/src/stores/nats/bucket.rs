@@ -1,13 +1,13 @@
-//! A bucket as JetStream stores it: the stream `KV_NAME`, in which the last message of the subject `$KV.NAME.KEY`
-//! is a key's value.
+//! Key-value operations on a JetStream bucket. The bucket is the stream `KV_NAME`, and a key's value is the
+//! last message on the subject `$KV.NAME.KEY`.
 //!
-//! The key-value API of `async-nats` is not used: it reads from any replica, its lists miss keys that are being
-//! written, and its errors do not tell whether a write may have been applied.
+//! The key-value API of `async-nats` is not used, because it reads from any replica, its listings miss keys
+//! that are being written, and its errors do not indicate whether a write may have been applied.
 
 use super::connection::{Connection, Dialer};
 use crate::limit;
-use crate::stores::link::{Access, Fault, Link};
-use crate::stores::{TooMuch, check_keys};
+use crate::stores::link::{Access, Fault, StoreLink};
+use crate::stores::{SizeLimitError, check_keys};
 use async_nats::{HeaderMap, StatusCode};
 use bytes::Bytes;
 use data_encoding::BASE64;
@@ -23,22 +23,24 @@ const NO_STREAM: u64 = 10_059;
 const STORAGE_FAILED: u64 = 10_077;
 const OUT_OF_RESOURCES: [u64; 3] = [10_002, 10_023, 10_047];
 const WRONG_LAST_SEQUENCE: u64 = 10_071;
-/// The same from 2.11 on, while another write to the key is being replicated.
+/// Since version 2.11, returned instead of `WRONG_LAST_SEQUENCE` while another write to the key is being
+/// replicated.
 const CONCURRENT_WRITE: u64 = 10_164;
 
-/// Earlier servers can accept two conditional writes with the same revision if the bucket has replicas.
+/// The first server version that is safe for conditional writes on replicated buckets. Earlier ones can
+/// accept two writes with the same revision.
 const SAFE_REPLICAS_SINCE: [u64; 3] = [2, 9, 21];
-const OPERATION: &str = "KV-Operation";
-/// Reads of one operation that are in flight.
-const CONCURRENT_MAX: usize = 32;
+const OPERATION_HEADER: &str = "KV-Operation";
+/// Maximum number of concurrent reads per operation.
+const CONCURRENT_READS_MAX: usize = 32;
 
-/// One operation on a bucket.
+/// A handle for one operation on a bucket, with the operation's deadline.
 pub(super) struct Bucket {
-    pub link: Arc<Link<Dialer>>,
+    pub link: Arc<StoreLink<Dialer>>,
     pub deadline: Instant,
 }
 
-/// A key's value, and the revision of its last change: 0 if there was none.
+/// A key's value and the revision of its last change. The revision is 0 if the key was never written.
 pub(super) struct Entry {
     pub value: Option<Vec<u8>>,
     revision: u64,
@@ -46,21 +48,21 @@ pub(super) struct Entry {
 
 impl Bucket {
     pub async fn get(&self, keys: &[String]) -> Result<Vec<Option<Vec<u8>>>, String> {
-        keys.iter().try_for_each(|key| self.check(key))?;
+        keys.iter().try_for_each(|key| self.validate_key(key))?;
         let (mut entries, mut values, mut bytes) = (std::pin::pin!(self.entries(keys)), Vec::new(), 0);
         while let Some(Entry { value, .. }) = entries.try_next().await? {
             bytes += value.as_ref().map_or(0, Vec::len);
             if bytes > limit::ANSWER_BYTES_MAX {
-                return Err(self.link.error(&TooMuch::Answer.to_string()));
+                return Err(self.link.format_error(&SizeLimitError::Response.to_string()));
             }
             values.push(value);
         }
         Ok(values)
     }
 
-    /// One change after another: after an error, the earlier ones have been made.
+    /// Applies the changes one by one. If one fails, the earlier ones remain applied.
     pub async fn set(&self, changes: Vec<(String, Option<Vec<u8>>)>) -> Result<(), String> {
-        changes.iter().try_for_each(|(key, _)| self.check(key))?;
+        changes.iter().try_for_each(|(key, _)| self.validate_key(key))?;
         for (done, (key, value)) in changes.into_iter().enumerate() {
             let earlier = if done > 0 { "; earlier keys have been written" } else { "" };
             self.publish(&key, value.map(Bytes::from), None).await.map_err(|error| error + earlier)?;
@@ -69,13 +71,13 @@ impl Bucket {
     }
 
     pub async fn add(&self, key: &str, delta: i64) -> Result<i64, String> {
-        self.check(key)?;
+        self.validate_key(key)?;
         loop {
             let Entry { value, revision } = self.entry(key).await?;
             let number = value.map_or(Some(0), |value| std::str::from_utf8(&value).ok()?.parse::<i64>().ok());
-            let number =
-                number.ok_or_else(|| self.link.error(&format!("the value of {key:?} is no number")))?;
-            let too_large = || self.link.error(&format!("the number {key:?} would be too large"));
+            let number = number
+                .ok_or_else(|| self.link.format_error(&format!("the value of {key:?} is not a number")))?;
+            let too_large = || self.link.format_error(&format!("incrementing {key:?} would overflow"));
             let sum = number.checked_add(delta).ok_or_else(too_large)?;
             if self.publish(key, Some(sum.to_string().into()), Some(revision)).await? {
                 return Ok(sum);
@@ -83,11 +85,11 @@ impl Bucket {
         }
     }
 
-    pub async fn swap(&self, key: &str, was: Option<&[u8]>, value: Bytes) -> Result<bool, String> {
-        self.check(key)?;
+    pub async fn swap(&self, key: &str, expected: Option<&[u8]>, value: Bytes) -> Result<bool, String> {
+        self.validate_key(key)?;
         loop {
             let entry = self.entry(key).await?;
-            if entry.value.as_deref() != was {
+            if entry.value.as_deref() != expected {
                 return Ok(false);
             }
             if self.publish(key, Some(value.clone()), Some(entry.revision)).await? {
@@ -97,10 +99,10 @@ impl Bucket {
     }
 
     pub fn entries<'a>(&'a self, keys: &'a [String]) -> impl Stream<Item = Result<Entry, String>> + 'a {
-        stream::iter(0..keys.len()).map(|at| self.entry(&keys[at])).buffered(CONCURRENT_MAX)
+        stream::iter(0..keys.len()).map(|at| self.entry(&keys[at])).buffered(CONCURRENT_READS_MAX)
     }
 
-    /// Reads from the leader.
+    /// Reads a key's entry from the stream's leader.
     async fn entry(&self, key: &str) -> Result<Entry, String> {
         let query = &json!({ "last_by_subj": self.subject(key) });
         let read = |connection: Arc<Connection>| async move {
@@ -108,27 +110,30 @@ impl Bucket {
             let Ok(response) = response else { return Ok(Entry { value: None, revision: 0 }) };
             let message = &response["message"];
             let bytes = |field: &str| {
-                BASE64.decode(message[field].as_str().unwrap_or_default().as_bytes()).map_err(|_| malformed())
+                BASE64
+                    .decode(message[field].as_str().unwrap_or_default().as_bytes())
+                    .map_err(|_| malformed_response())
             };
             let value = (!is_deletion(&bytes("hdrs")?)).then_some(bytes("data")?);
-            Ok(Entry { value, revision: message["seq"].as_u64().ok_or_else(malformed)? })
+            Ok(Entry { value, revision: message["seq"].as_u64().ok_or_else(malformed_response)? })
         };
         self.link.request((Access::Read, self.deadline), read).await
     }
 
-    /// Describes the stream.
+    /// Requests the stream's information from the server.
     pub async fn info(&self, query: &Value) -> Result<Value, String> {
         let read = |connection: Arc<Connection>| async move {
-            self.call(&connection, "INFO", query, &[]).await?.map_err(|_| malformed())
+            self.call(&connection, "INFO", query, &[]).await?.map_err(|_| malformed_response())
         };
         self.link.request((Access::Read, self.deadline), read).await
     }
 
-    /// Changes a key. With a revision it returns false unless the key still has that one.
+    /// Writes a key, or deletes it if `value` is `None`. If `revision` is given, returns `false` without
+    /// writing unless it is the key's current revision.
     async fn publish(&self, key: &str, value: Option<Bytes>, revision: Option<u64>) -> Result<bool, String> {
         let mut headers = HeaderMap::new();
         if value.is_none() {
-            headers.insert(OPERATION, "DEL");
+            headers.insert(OPERATION_HEADER, "DEL");
         }
         if let Some(revision) = revision {
             headers.insert("Nats-Expected-Last-Subject-Sequence", revision.to_string());
@@ -153,7 +158,7 @@ impl Bucket {
         Ok(response.is_ok())
     }
 
-    /// Refuses a conditional write that this server could get wrong.
+    /// Fails if this server's version cannot safely perform conditional writes on the bucket.
     async fn check_version(&self, connection: &Connection) -> Result<(), Fault> {
         let numbers =
             connection.version.split(['.', '-', '+']).take(3).map(|number| number.parse().unwrap_or(0));
@@ -163,7 +168,7 @@ impl Bucket {
         if connection.is_replicated.get().is_none() {
             let info = self.call(connection, "INFO", &json!({}), &[]).await.map_err(Fault::before_write)?;
             let replicas = info.ok().and_then(|info| info["config"]["num_replicas"].as_u64());
-            let _ = connection.is_replicated.set(replicas.ok_or_else(malformed)? > 1);
+            let _ = connection.is_replicated.set(replicas.ok_or_else(malformed_response)? > 1);
         }
         if connection.is_replicated.get() == Some(&false) {
             return Ok(());
@@ -175,7 +180,7 @@ impl Bucket {
         )))
     }
 
-    /// Calls JetStream's API on the stream.
+    /// Calls a JetStream API action on the bucket's stream.
     async fn call(
         &self,
         connection: &Connection,
@@ -190,7 +195,7 @@ impl Bucket {
         )
     }
 
-    /// The content of a response, or one of the `expected` error codes.
+    /// Parses a JetStream response. The inner result is its content, or one of the `expected` error codes.
     fn read_response(
         &self,
         response: async_nats::Message,
@@ -202,15 +207,15 @@ impl Bucket {
                 "no server responds for the bucket {bucket}: it does not exist, has no leader, or JetStream is off"
             )));
         }
-        let response: Value = serde_json::from_slice(&response.payload).map_err(|_| malformed())?;
+        let response: Value = serde_json::from_slice(&response.payload).map_err(|_| malformed_response())?;
         let error = &response["error"];
         if error.is_null() {
             return Ok(Ok(response));
         }
-        let reason = error["description"].as_str().unwrap_or("the server refused it").to_owned();
+        let reason = error["description"].as_str().unwrap_or("the server refused the request").to_owned();
         Err(match error["err_code"].as_u64().unwrap_or_default() {
             code if expected.contains(&code) => return Ok(Err(code)),
-            // A server that has just started may not know its streams yet.
+            // A server that has just started may not have loaded its streams yet.
             NO_STREAM => {
                 Fault::Unavailable(format!("the server has no bucket {bucket}: create it with `nats kv add`"))
             }
@@ -224,26 +229,27 @@ impl Bucket {
         format!("$KV.{}.{key}", self.link.dialer.bucket)
     }
 
-    /// Refuses keys that other NATS clients refuse: a key is part of a subject.
-    fn check(&self, key: &str) -> Result<(), String> {
-        check_keys([key].into_iter()).map_err(|too_long| self.link.error(&too_long.to_string()))?;
+    /// Rejects keys that other NATS clients reject, because a key becomes part of a subject.
+    fn validate_key(&self, key: &str) -> Result<(), String> {
+        check_keys([key].into_iter()).map_err(|too_long| self.link.format_error(&too_long.to_string()))?;
         let is_allowed = |b: u8| b.is_ascii_alphanumeric() || b"-/_=.".contains(&b);
         if key.bytes().all(is_allowed) && key.split('.').all(|part| !part.is_empty()) {
             return Ok(());
         }
-        let rule = "it may have letters, digits, `-`, `/`, `_`, `=`, and `.` in between";
-        Err(self.link.error(&format!("{key:?} is no key for NATS: {rule}")))
+        let rule = "use only letters, digits, `-`, `/`, `_` and `=`, with single `.` separators";
+        Err(self.link.format_error(&format!("{key:?} is not a valid NATS key: {rule}")))
     }
 }
 
-/// Whether a stored message's headers mark a key as deleted. Newer servers have their own marker for expiry.
+/// Returns whether a stored message's headers mark its key as deleted. Newer servers use a separate marker
+/// for expiry.
 fn is_deletion(headers: &[u8]) -> bool {
     String::from_utf8_lossy(headers).lines().filter_map(|line| line.split_once(':')).any(|(name, value)| {
         name.eq_ignore_ascii_case("Nats-Marker-Reason")
-            || (name.eq_ignore_ascii_case(OPERATION) && ["DEL", "PURGE"].contains(&value.trim()))
+            || (name.eq_ignore_ascii_case(OPERATION_HEADER) && ["DEL", "PURGE"].contains(&value.trim()))
     })
 }
 
-fn malformed() -> Fault {
-    Fault::Interrupted("the server's response is not one of JetStream".to_owned())
+fn malformed_response() -> Fault {
+    Fault::Interrupted("the server's response is not a valid JetStream response".to_owned())
 }

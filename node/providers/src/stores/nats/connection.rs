@@ -1,11 +1,12 @@
-//! A connection to one NATS server, by `async-nats`.
+//! Connection to a single NATS server, using `async-nats`.
 //!
-//! The client gets a single address that the policy allows, and ignores those that the server announces. When it
-//! loses the connection it is dropped, and [`Dialer`] chooses among the listed and the announced servers.
+//! The client is given one address that the address policy allows, and ignores the addresses that the server
+//! announces. When the connection is lost, the client is dropped and [`Dialer`] picks one of the listed or
+//! announced servers.
 
-use crate::connect::Driver;
+use crate::connect::ConnectionTask;
 use crate::login::Login;
-use crate::share::Place;
+use crate::share::ConnectionPermit;
 use crate::stores::link::{Dial, Fault};
 use crate::stores::servers::{Servers, first_success};
 use async_nats::{Client, ConnectErrorKind, ConnectOptions, Event, HeaderMap, Message, ServerError};
@@ -20,15 +21,16 @@ use tokio::sync::{broadcast, mpsc, watch};
 use tokio::time::{interval, sleep};
 
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(4);
-/// A request is lost if it has no response after this, and no large transfer explains that. JetStream drops
-/// requests without an error while it elects a leader.
+/// Time after which a request without a response is considered lost, unless a large transfer explains the
+/// delay. JetStream silently drops requests during a leader election.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
-/// A transfer is large if it moves this much within that time.
-const LARGE_BYTES: u64 = 256 * 1024;
-/// The client buffers a message of any length, so its input is watched. A server sends at most 64 MiB at once.
+/// A transfer counts as large if it moves at least this many bytes within `RESPONSE_TIMEOUT`.
+const LARGE_TRANSFER_BYTES: u64 = 256 * 1024;
+/// Maximum size of an incoming message; NATS servers send at most 64 MiB. The client would buffer a message
+/// of any length, so the supervisor monitors the bytes received.
 const MESSAGE_BYTES_MAX: u64 = 64 << 20;
-const WATCH_EVERY: Duration = Duration::from_millis(100);
-/// Events that wait for the supervisor, and permission errors that wait for their requests.
+const SUPERVISOR_INTERVAL: Duration = Duration::from_millis(100);
+/// Capacity of the queues for client events and for permission errors.
 const EVENTS_MAX: usize = 64;
 
 pub(super) struct Dialer {
@@ -61,8 +63,8 @@ impl Dialer {
         address: SocketAddr,
         login: Option<&Login>,
     ) -> Result<Connection, Fault> {
-        let (mut attempts, host) = (logins(login)?.into_iter().peekable(), server.authority());
-        let place = self.servers.place().await?;
+        let (mut attempts, host) = (login_options(login)?.into_iter().peekable(), server.authority());
+        let permit = self.servers.acquire_permit().await?;
         while let Some(options) = attempts.next() {
             let (events, received) = mpsc::channel(EVENTS_MAX);
             let options =
@@ -74,7 +76,9 @@ impl Dialer {
                 async move { drop(events.send(event).await) }
             });
             let error = match options.connect(format!("nats://{address}")).await {
-                Ok(client) => return Ok(Connection::new(client, received, Arc::clone(&self.servers), place)),
+                Ok(client) => {
+                    return Ok(Connection::new(client, received, Arc::clone(&self.servers), permit));
+                }
                 Err(error) => error,
             };
             match error.kind() {
@@ -82,27 +86,27 @@ impl Dialer {
                 ConnectErrorKind::AuthorizationViolation | ConnectErrorKind::Authentication => break,
                 _ if error.to_string().contains("require_tls") => {
                     return Err(Fault::Unusable(format!(
-                        "{host} does not offer TLS: turn it on, or write nats://"
+                        "{host} does not offer TLS: enable it on the server, or use nats://"
                     )));
                 }
                 ConnectErrorKind::Tls => return Err(Fault::Unusable(format!("{host}: {error}"))),
                 ConnectErrorKind::TimedOut => {
-                    return Err(Fault::Unavailable(format!("{host} did not answer in time")));
+                    return Err(Fault::Unavailable(format!("{host} did not respond in time")));
                 }
                 _ => return Err(Fault::Unavailable(format!("{host} cannot be reached: {error}"))),
             }
         }
         Err(Fault::Unusable(match login {
             Some(_) => {
-                format!("{host} refused the login (Authorization Violation): check the store's `secret`")
+                format!("{host} rejected the login (Authorization Violation): check the store's `secret`")
             }
-            None => format!("{host} requires a login (Authorization Violation): name one in `secret`"),
+            None => format!("{host} requires a login (Authorization Violation): specify one in `secret`"),
         }))
     }
 
-    /// With `nats://`, TLS is used if the server requires it.
+    /// Adds the TLS settings to `options`. With `nats://`, TLS is used only if the server requires it.
     fn with_tls(&self, options: ConnectOptions, server: &Server) -> Result<ConnectOptions, Fault> {
-        // A server announces the others before TLS starts.
+        // Servers are announced before the TLS handshake, so announced names are not authenticated.
         let options = options.tls_server_name(self.servers.listed_tls_name(server));
         match (self.servers.tls.config(), server.scheme.is_tls()) {
             (Ok(config), true) => Ok(options.tls_client_config(config).require_tls(true)),
@@ -113,11 +117,11 @@ impl Dialer {
     }
 }
 
-/// The options for each way to read a login, the most likely one first.
-fn logins(login: Option<&Login>) -> Result<Vec<ConnectOptions>, Fault> {
+/// Returns the connect options for each possible interpretation of a login, most likely first.
+fn login_options(login: Option<&Login>) -> Result<Vec<ConnectOptions>, Fault> {
     let Some(login) = login else { return Ok(vec![ConnectOptions::new()]) };
     if login.text.contains("-BEGIN NATS USER JWT-") {
-        let unreadable = |_| Fault::Unusable("the `secret` is no complete .creds file".to_owned());
+        let unreadable = |_| Fault::Unusable("the `secret` is not a complete .creds file".to_owned());
         return Ok(vec![ConnectOptions::with_credentials(&format!("{}\n", login.text)).map_err(unreadable)?]);
     }
     let is_seed = |word: &&str| {
@@ -132,42 +136,47 @@ fn logins(login: Option<&Login>) -> Result<Vec<ConnectOptions>, Fault> {
         Some(user) => ConnectOptions::with_user_and_password(user, password),
         None => ConnectOptions::with_token(password),
     };
-    Ok(login.passwords().into_iter().map(options).collect())
+    Ok(login.candidates().into_iter().map(options).collect())
 }
 
 pub(super) struct Connection {
     /// The server's version.
     pub version: String,
-    /// Whether the bucket has replicas, once that was needed.
+    /// Whether the bucket is replicated. Determined on first use.
     pub is_replicated: OnceLock<bool>,
     shared: Arc<Shared>,
     inbox: String,
-    requests: AtomicU64,
-    _supervisor: Driver,
+    request_count: AtomicU64,
+    _supervisor: ConnectionTask,
 }
 
 struct Shared {
-    /// None once the connection has ended.
+    /// The client, or `None` once the connection has closed.
     client: Mutex<Option<Client>>,
-    /// Why it has.
-    ended: watch::Sender<Option<String>>,
-    denied: broadcast::Sender<Arc<str>>,
+    /// The reason why the connection closed, or `None` while it is open.
+    close_reason: watch::Sender<Option<String>>,
+    permission_errors: broadcast::Sender<Arc<str>>,
 }
 
 impl Connection {
-    fn new(client: Client, events: mpsc::Receiver<Event>, servers: Arc<Servers>, place: Place) -> Self {
+    fn new(
+        client: Client,
+        events: mpsc::Receiver<Event>,
+        servers: Arc<Servers>,
+        permit: ConnectionPermit,
+    ) -> Self {
         let (version, inbox) = (client.server_info().version, client.new_inbox());
         let shared = Arc::new(Shared {
             client: Mutex::new(Some(client.clone())),
-            ended: watch::Sender::new(None),
-            denied: broadcast::Sender::new(EVENTS_MAX),
+            close_reason: watch::Sender::new(None),
+            permission_errors: broadcast::Sender::new(EVENTS_MAX),
         });
         let supervised = Arc::clone(&shared);
         let supervisor = tokio::spawn(async move {
-            let _place = place;
+            let _permit = permit;
             let reason = supervise(client, events, &supervised, &servers).await;
             supervised.client.lock().unwrap_or_else(PoisonError::into_inner).take();
-            supervised.ended.send_replace(Some(reason));
+            supervised.close_reason.send_replace(Some(reason));
         });
         let (is_replicated, requests) = Default::default();
         Self {
@@ -175,8 +184,8 @@ impl Connection {
             is_replicated,
             shared,
             inbox,
-            requests,
-            _supervisor: Driver(supervisor.abort_handle()),
+            request_count: requests,
+            _supervisor: ConnectionTask(supervisor.abort_handle()),
         }
     }
 
@@ -189,9 +198,11 @@ impl Connection {
     pub async fn request(&self, subject: &str, headers: HeaderMap, payload: Bytes) -> Result<Message, Fault> {
         let closed = || Fault::Unavailable("the connection was closed".to_owned());
         let client = self.client().ok_or_else(closed)?;
-        let (mut denied, mut ended) = (self.shared.denied.subscribe(), self.shared.ended.subscribe());
-        // The client's shared inbox would keep an entry for every request that gets no response.
-        let inbox = format!("{}.{}", self.inbox, self.requests.fetch_add(1, Relaxed) + 1);
+        let (mut denied, mut close_reason) =
+            (self.shared.permission_errors.subscribe(), self.shared.close_reason.subscribe());
+        // Use a dedicated inbox: the client's shared inbox leaks an entry for every request that gets no
+        // response.
+        let inbox = format!("{}.{}", self.inbox, self.request_count.fetch_add(1, Relaxed) + 1);
         let mut responses = client.subscribe(inbox.clone()).await.map_err(|_| closed())?;
         let (statistics, len) = (client.statistics(), payload.len() as u64);
         let published =
@@ -200,23 +211,23 @@ impl Connection {
             async_nats::PublishErrorKind::Send => closed(),
             _ => Fault::Rejected(error.to_string()),
         })?;
-        let silence = async {
-            sleep(RESPONSE_TIMEOUT * u32::try_from(len / LARGE_BYTES).unwrap_or(0)).await;
+        let response_timeout = async {
+            sleep(RESPONSE_TIMEOUT * u32::try_from(len / LARGE_TRANSFER_BYTES).unwrap_or(0)).await;
             loop {
                 let before = statistics.in_bytes.load(Relaxed);
                 sleep(RESPONSE_TIMEOUT).await;
-                if statistics.in_bytes.load(Relaxed) - before < LARGE_BYTES {
+                if statistics.in_bytes.load(Relaxed) - before < LARGE_TRANSFER_BYTES {
                     break;
                 }
             }
         };
-        let denial = async {
+        let permission_error = async {
             loop {
                 let Ok(error) = denied.recv().await else { continue };
                 if error.contains(&format!("\"{subject}\"")) {
                     return Fault::Rejected(format!("{error}: allow it for the store's user"));
                 }
-                // The server has taken the request, and cannot deliver the response.
+                // The server accepted the request but cannot deliver the response.
                 if error.contains(&format!("\"{inbox}\"")) {
                     return Fault::Interrupted(format!(
                         "{error}: allow the store's user to subscribe to _INBOX.>"
@@ -227,33 +238,33 @@ impl Connection {
         tokio::select! {
             biased;
             Some(response) = responses.next() => Ok(response),
-            fault = denial => Err(fault),
-            reason = async { ended.wait_for(Option::is_some).await.ok().and_then(|reason| reason.clone()) } => {
+            fault = permission_error => Err(fault),
+            reason = async { close_reason.wait_for(Option::is_some).await.ok().and_then(|reason| reason.clone()) } => {
                 Err(Fault::Interrupted(reason.unwrap_or_default()))
             }
-            () = silence => Err(Fault::TimedOut { was_sent: true }),
+            () = response_timeout => Err(Fault::TimedOut { was_sent: true }),
         }
     }
 }
 
-/// Follows a connection until it must not be used any more, and returns the reason.
+/// Monitors a connection until it becomes unusable, and returns the reason.
 async fn supervise(
     client: Client,
     mut events: mpsc::Receiver<Event>,
     shared: &Shared,
     servers: &Servers,
 ) -> String {
-    let (statistics, mut ticks) = (client.statistics(), interval(WATCH_EVERY));
+    let (statistics, mut ticks) = (client.statistics(), interval(SUPERVISOR_INTERVAL));
     let (mut messages, mut bytes_before, mut announced) = (0, 0, Vec::new());
     let mut last_error = String::new();
     loop {
         tokio::select! {
             event = events.recv() => match event {
                 Some(Event::ServerError(ServerError::Other(error))) if error.contains("Permissions Violation") => {
-                    let _ = shared.denied.send(error.into());
+                    let _ = shared.permission_errors.send(error.into());
                 }
                 Some(Event::ServerError(error)) => last_error = format!(": {error}"),
-                Some(Event::Disconnected | Event::Closed) | None => return format!("the connection broke{last_error}"),
+                Some(Event::Disconnected | Event::Closed) | None => return format!("the connection was lost{last_error}"),
                 Some(_) => {}
             },
             _ = ticks.tick() => {
@@ -267,9 +278,9 @@ async fn supervise(
                 if urls != announced && !urls.is_empty() {
                     let server = |url: &String| {
                         let (host, port) = url.rsplit_once(':')?;
-                        Some(servers.announced_at(host, port.parse().ok()?))
+                        Some(servers.announced_server(host, port.parse().ok()?))
                     };
-                    servers.remember(urls.iter().filter_map(server));
+                    servers.set_announced(urls.iter().filter_map(server));
                     announced = urls;
                 }
             }

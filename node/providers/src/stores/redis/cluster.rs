@@ -1,7 +1,9 @@
-//! Redis Cluster, through the `redis` crate's cluster client. Its connections are ours, so that every announced
-//! address is checked. Its retries are off, because it repeats writes whose response was lost.
+//! Redis Cluster support, based on the `redis` crate's cluster client.
+//!
+//! This module opens the client's connections itself, so that every announced address is checked against the
+//! address policy. The client's retries are disabled, because it would repeat writes whose response was lost.
 
-use super::node::{Node, fault};
+use super::node::{Node, classify_redis_error};
 use crate::stores::link::Fault;
 use crate::stores::servers::Servers;
 use orbweave_model::Server;
@@ -19,23 +21,26 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// The client holds back all requests while it connects to a node, which may be dead.
+/// Timeout for connecting to a cluster node. The client blocks all requests while it connects, and the node
+/// may be down.
 const NODE_CONNECT_TIMEOUT: Duration = Duration::from_millis(2_500);
-/// While all nodes are down, the client reconnects without a pause. It is dropped after so many failures in a row.
+/// Number of consecutive failed connection attempts after which the client is dropped. While all nodes are
+/// down, the client reconnects without any delay.
 const FAILED_CONNECTS_MAX: u64 = 32;
-/// A cursor has a slot of the shard in its top 14 bits, and that shard's own cursor below.
+/// Number of low bits of a scan cursor that hold the shard's own cursor. The top 14 bits hold a hash slot
+/// that identifies the shard.
 const SHARD_CURSOR_BITS: u32 = 50;
 
-/// The settings of each open cluster. The client's hook for connections takes no state, so it gets the key of this
-/// map in place of a password.
+/// Settings of each open cluster. The client's connection hook accepts no state, so the key into this map is
+/// passed to the hook as the password.
 static CLUSTERS: Mutex<BTreeMap<String, Arc<Settings>>> = Mutex::new(BTreeMap::new());
 static NEXT_KEY: AtomicU64 = AtomicU64::new(0);
 
 struct Settings {
     servers: Arc<Servers>,
-    /// Since the last successful request.
+    /// Number of failed connection attempts since the last successful request.
     failed_connects: AtomicU64,
-    /// Why the last connection to a node failed.
+    /// Cause of the most recent failed connection attempt.
     last_fault: Mutex<Option<Fault>>,
 }
 
@@ -45,7 +50,7 @@ impl Settings {
     }
 }
 
-/// An entry of [`CLUSTERS`].
+/// Guard for an entry in [`CLUSTERS`]. Removes the entry when dropped.
 struct Registration(String, Arc<Settings>);
 
 impl Drop for Registration {
@@ -69,10 +74,11 @@ impl Connect for Node {
             let (Some(settings), ConnectionAddr::Tcp(host, port)) = (settings, info.addr()) else {
                 return Err((ErrorKind::Client, "the store is closed").into());
             };
-            let server = settings.servers.announced_at(host, *port);
+            let server = settings.servers.announced_server(host, *port);
             let connect = settings.connect(&server);
-            let late = |_| Err(Fault::Unavailable(format!("{} did not answer in time", server.authority())));
-            timeout(NODE_CONNECT_TIMEOUT, connect).await.unwrap_or_else(late).map_err(|fault| {
+            let timed_out =
+                |_| Err(Fault::Unavailable(format!("{} did not respond in time", server.authority())));
+            timeout(NODE_CONNECT_TIMEOUT, connect).await.unwrap_or_else(timed_out).map_err(|fault| {
                 let error = io::Error::new(io::ErrorKind::ConnectionRefused, fault.reason().to_owned());
                 *lock(&settings.last_fault) = Some(fault);
                 settings.failed_connects.fetch_add(1, Relaxed);
@@ -82,7 +88,7 @@ impl Connect for Node {
     }
 }
 
-/// The servers that hold some slots.
+/// The primary and replicas that serve a set of hash slots.
 pub(super) struct Shard {
     first_slot: u16,
     primary: Server,
@@ -95,20 +101,21 @@ pub(super) fn slots_command() -> Cmd {
     command
 }
 
-/// The shards in the response of `server` to [`slots_command`], by their first slots.
-pub(super) fn shards(
+/// Parses the response of `server` to [`slots_command`]. Returns the shards, sorted by their first hash slot.
+pub(super) fn parse_shards(
     response: Result<Vec<Vec<Value>>, Fault>,
     servers: &Servers,
     server: &Server,
 ) -> Result<Vec<Shard>, Fault> {
-    let node = |fields: &Value| {
-        let [host, port, ..] = fields.as_sequence()? else { return None };
-        let host = Option::<String>::from_redis_value_ref(host).ok()?.filter(|host| !host.is_empty());
-        Some(
-            servers
-                .announced_at(host.as_deref().unwrap_or(&server.host), u16::from_redis_value_ref(port).ok()?),
-        )
-    };
+    let node =
+        |fields: &Value| {
+            let [host, port, ..] = fields.as_sequence()? else { return None };
+            let host = Option::<String>::from_redis_value_ref(host).ok()?.filter(|host| !host.is_empty());
+            Some(servers.announced_server(
+                host.as_deref().unwrap_or(&server.host),
+                u16::from_redis_value_ref(port).ok()?,
+            ))
+        };
     let shard = |range: Vec<Value>| {
         let [first_slot, _, primary, replicas @ ..] = &range[..] else { return None };
         let (primary, replicas) = (node(primary)?, replicas.iter().filter_map(node).collect());
@@ -130,9 +137,9 @@ pub(super) struct Cluster {
 }
 
 impl Cluster {
-    /// `seed` has announced these shards.
+    /// Connects to the cluster whose `shards` were announced by the server `seed`.
     pub async fn connect(servers: &Arc<Servers>, seed: &Server, shards: &[Shard]) -> Result<Self, Fault> {
-        // With a forbidden shard, some keys would work and others not.
+        // Reject the whole cluster if the policy forbids a shard. Otherwise only some keys would work.
         for Shard { primary, .. } in shards {
             if let Err(Fault::Unusable(reason)) = servers.addresses(primary).await {
                 return Err(Fault::Unusable(format!(
@@ -142,7 +149,8 @@ impl Cluster {
             }
         }
         let primaries = shards.iter().map(|shard| shard.primary.clone());
-        servers.remember(primaries.clone().chain(shards.iter().flat_map(|shard| shard.replicas.clone())));
+        servers
+            .set_announced(primaries.clone().chain(shards.iter().flat_map(|shard| shard.replicas.clone())));
         let settings = Settings {
             servers: Arc::clone(servers),
             failed_connects: AtomicU64::new(0),
@@ -174,23 +182,24 @@ impl Cluster {
         };
         let target = error.redirect_node().filter(|_| error.kind() == ServerErrorKind::Ask.into());
         let Some((host, port)) = target.and_then(|(address, _)| address.rsplit_once(':')) else {
-            return Err(self.fault(error));
+            return Err(self.classify_error(error));
         };
-        // The key has moved ahead of its slot. The target may be new to the client, so it gets a connection of
-        // its own.
+        // The key has already migrated, but its hash slot has not. The client may not know the target yet, so
+        // use a separate connection.
         let settings = &self.registration.1;
-        let port = port.parse().map_err(|_| fault(error.clone()))?;
+        let port = port.parse().map_err(|_| classify_redis_error(error.clone()))?;
         let target =
-            settings.servers.announced_at(if host.is_empty() { &self.seed.host } else { host }, port);
+            settings.servers.announced_server(if host.is_empty() { &self.seed.host } else { host }, port);
         let node = settings.connect(&target).await?;
         node.query::<()>(&cmd("ASKING")).await?;
         node.query(command).await
     }
 
-    /// One page of keys, and the next cursor. Shards are listed one after another.
+    /// Returns the next cursor and one page of keys. Shards are scanned one after another.
     pub async fn scan(&self, cursor: u64) -> Result<(u64, Vec<Vec<u8>>), Fault> {
-        let (slot, within) = (cursor >> SHARD_CURSOR_BITS, cursor & ((1 << SHARD_CURSOR_BITS) - 1));
-        let shards = shards(self.query(&slots_command()).await, &self.registration.1.servers, &self.seed)?;
+        let (slot, shard_cursor) = (cursor >> SHARD_CURSOR_BITS, cursor & ((1 << SHARD_CURSOR_BITS) - 1));
+        let shards =
+            parse_shards(self.query(&slots_command()).await, &self.registration.1.servers, &self.seed)?;
         let mut rest = shards.iter().skip_while(|shard| u64::from(shard.first_slot) < slot);
         let Some(shard) = rest.next().filter(|shard| cursor == 0 || u64::from(shard.first_slot) == slot)
         else {
@@ -200,9 +209,9 @@ impl Cluster {
         };
         let Server { host, port, .. } = shard.primary.clone();
         let route = RoutingInfo::SingleNode(SingleNodeRoutingInfo::ByAddress { host, port });
-        let page = self.connection.clone().route_command(super::scan(within), route).await;
+        let page = self.connection.clone().route_command(super::scan_command(shard_cursor), route).await;
         let page = page.and_then(Value::extract_error).and_then(|page| Ok(redis::from_redis_value(page)?));
-        let (next, keys): (u64, _) = page.map_err(|error| self.fault(error))?;
+        let (next, keys): (u64, _) = page.map_err(|error| self.classify_error(error))?;
         let start_of = |shard: &Shard| u64::from(shard.first_slot) << SHARD_CURSOR_BITS;
         match next {
             0 => Ok((rest.next().map_or(0, start_of), keys)),
@@ -213,13 +222,14 @@ impl Cluster {
         }
     }
 
-    /// A node that cannot be reached shows as a redirect to it, so the cause is added.
-    fn fault(&self, error: RedisError) -> Fault {
+    /// Converts a client error to a `Fault`. An unreachable node surfaces as a redirect to that node, so the
+    /// last connection failure is reported instead.
+    fn classify_error(&self, error: RedisError) -> Fault {
         let is_unrouted =
             [ErrorKind::ClusterConnectionNotFound, ServerErrorKind::Moved.into()].contains(&error.kind());
         match lock(&self.registration.1.last_fault).as_ref().filter(|_| is_unrouted) {
             Some(cause) => Fault::Unavailable(cause.reason().to_owned()),
-            None => fault(error),
+            None => classify_redis_error(error),
         }
     }
 }

@@ -1,9 +1,10 @@
-//! Finds the server to use: the primary among those listed, the one that sentinels name, or a cluster.
+//! Selects the Redis server to connect to: the primary among the listed servers, the primary that sentinels
+//! report, or a cluster.
 
 use super::cluster::{self, Cluster};
 use super::node::Node;
 use super::sentinel::Sentinel;
-use crate::connect::Driver;
+use crate::connect::ConnectionTask;
 use crate::login::Login;
 use crate::stores::link::{Dial, Fault};
 use crate::stores::servers::{Servers, first_success};
@@ -13,12 +14,12 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// A replica may be stale, so the primary is looked for again after this.
-const REPLICA_USED_FOR: Duration = Duration::from_secs(5);
+/// How long a replica is used before searching for the primary again. A replica's data may be stale.
+const REPLICA_USE_DURATION: Duration = Duration::from_secs(5);
 
 pub(super) enum Connection {
-    /// The task, if there is one, ends when another server should be looked for.
-    Single(Node, Option<Driver>),
+    /// A connection to one server. The optional task finishes when it is time to select a server again.
+    Single(Node, Option<ConnectionTask>),
     Cluster(Cluster),
 }
 
@@ -28,7 +29,7 @@ impl Connection {
     }
 
     fn single_until(node: Node, end: impl Future<Output = ()> + Send + 'static) -> Self {
-        Self::Single(node, Some(Driver(tokio::spawn(end).abort_handle())))
+        Self::Single(node, Some(ConnectionTask(tokio::spawn(end).abort_handle())))
     }
 
     pub async fn query<T: FromRedisValue>(&self, command: &Cmd) -> Result<T, Fault> {
@@ -42,8 +43,8 @@ impl Connection {
 #[derive(Clone)]
 pub(super) struct Dialer {
     servers: Arc<Servers>,
-    /// If the servers are sentinels: their name for the primary.
-    primary: Option<String>,
+    /// The name under which the sentinels monitor the primary. `None` if the servers are not sentinels.
+    primary_name: Option<String>,
     database: u32,
 }
 
@@ -53,15 +54,15 @@ impl Dial for Dialer {
     async fn dial(&self) -> Result<Connection, Fault> {
         let login = self.servers.login().await?;
         let (login, all) = (login.as_ref(), self.servers.all());
-        if let Some(name) = &self.primary {
-            return first_success(all, |sentinel| self.primary_by(sentinel, name, login)).await;
+        if let Some(name) = &self.primary_name {
+            return first_success(all, |sentinel| self.connect_via_sentinel(sentinel, name, login)).await;
         }
         // Without a primary, a replica still serves reads.
         let replica = Mutex::new(None);
-        let found = first_success(all, |server| self.primary_at(server, login, &replica)).await;
+        let found = first_success(all, |server| self.connect_direct(server, login, &replica)).await;
         found.or_else(|fault| {
             let replica = replica.into_inner().unwrap_or_else(PoisonError::into_inner).ok_or(fault)?;
-            Ok(Connection::single_until(replica, sleep(REPLICA_USED_FOR)))
+            Ok(Connection::single_until(replica, sleep(REPLICA_USE_DURATION)))
         })
     }
 
@@ -75,11 +76,12 @@ impl Dial for Dialer {
 
 impl Dialer {
     pub fn new(servers: Servers, primary: Option<String>, database: u32) -> Self {
-        Self { servers: Arc::new(servers), primary, database }
+        Self { servers: Arc::new(servers), primary_name: primary, database }
     }
 
-    /// A connection through this server, unless it is a replica: that one is put aside.
-    async fn primary_at(
+    /// Connects to `server`, or to the cluster that it belongs to. If `server` is a replica, stores the
+    /// connection in `replica` as a fallback and returns an error.
+    async fn connect_direct(
         &self,
         server: Server,
         login: Option<&Login>,
@@ -87,16 +89,16 @@ impl Dialer {
     ) -> Result<Connection, Fault> {
         let connect = || Node::connect(&self.servers, &server, login, self.database);
         let node = connect().await?;
-        let role = match role_of(&node).await {
-            // Some proxies close the connection at a command that they do not know.
+        let role = match query_role(&node).await {
+            // Some proxies close the connection when they receive an unknown command.
             Err(Fault::Interrupted(_)) => return connect().await.map(Connection::single),
             role => role?,
         };
         if role.as_deref() == Some("sentinel") {
             let host = server.authority();
-            return Err(Fault::Unusable(format!("{host} is a sentinel: write redis+sentinel://{host}/NAME")));
+            return Err(Fault::Unusable(format!("{host} is a sentinel: use redis+sentinel://{host}/NAME")));
         }
-        match cluster::shards(node.query(&cluster::slots_command()).await, &self.servers, &server) {
+        match cluster::parse_shards(node.query(&cluster::slots_command()).await, &self.servers, &server) {
             Ok(shards) => {
                 drop(node);
                 return Cluster::connect(&self.servers, &server, &shards).await.map(Connection::Cluster);
@@ -112,27 +114,35 @@ impl Dialer {
         Ok(Connection::single(node))
     }
 
-    /// A connection to the primary that this sentinel names.
-    async fn primary_by(&self, at: Server, name: &str, login: Option<&Login>) -> Result<Connection, Fault> {
-        let (sentinel, (host, port)) = Sentinel::connect(&self.servers, &at, name, login).await?;
-        let primary = self.servers.announced_at(&host, port);
+    /// Connects to the primary that the sentinel `sentinel_server` reports.
+    async fn connect_via_sentinel(
+        &self,
+        sentinel_server: Server,
+        name: &str,
+        login: Option<&Login>,
+    ) -> Result<Connection, Fault> {
+        let (sentinel, (host, port)) =
+            Sentinel::connect(&self.servers, &sentinel_server, name, login).await?;
+        let primary = self.servers.announced_server(&host, port);
         let node = Node::connect(&self.servers, &primary, login, self.database).await?;
-        match role_of(&node).await {
+        match query_role(&node).await {
             Ok(role) if role.as_deref() != Some("slave") => {
-                let failover = sentinel.failover(Arc::clone(&self.servers), login.cloned(), (host, port));
+                let failover =
+                    sentinel.wait_for_failover(Arc::clone(&self.servers), login.cloned(), (host, port));
                 Ok(Connection::single_until(node, failover))
             }
             Err(Fault::Unusable(reason)) => Err(Fault::Unusable(reason)),
             _ => Err(Fault::Unavailable(format!(
-                "the sentinel {} names a server that is not the primary yet",
-                at.authority()
+                "the sentinel {} reports a server that is not the primary yet",
+                sentinel_server.authority()
             ))),
         }
     }
 }
 
-/// `master`, `slave` or `sentinel`. None if the server does not tell this user.
-async fn role_of(node: &Node) -> Result<Option<String>, Fault> {
+/// Returns the server's role: `master`, `slave` or `sentinel`. Returns `None` if the server rejects `ROLE`
+/// for this user.
+async fn query_role(node: &Node) -> Result<Option<String>, Fault> {
     match node.query::<Vec<Value>>(&cmd("ROLE")).await {
         Ok(fields) => Ok(fields.into_iter().next().and_then(|role| String::from_redis_value(role).ok())),
         Err(Fault::Rejected(_)) => Ok(None),

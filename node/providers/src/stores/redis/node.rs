@@ -1,10 +1,10 @@
-//! A connection to one Redis server, and the meaning of its errors.
+//! Connection to a single Redis server, and classification of its errors.
 
-use super::reply::Bounded;
-use crate::connect::Driver;
+use super::reply::ReplyLimitedStream;
+use crate::connect::ConnectionTask;
 use crate::login::Login;
-use crate::share::Place;
-use crate::stores::TooMuch;
+use crate::share::ConnectionPermit;
+use crate::stores::SizeLimitError;
 use crate::stores::link::Fault;
 use crate::stores::servers::Servers;
 use orbweave_model::Server;
@@ -18,10 +18,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use tokio::io::{AsyncRead, AsyncWrite};
 
-/// The error for a command that was not written to the socket.
+/// Error message for a command that was not written to the socket.
 const NOT_SENT: &str = "the connection was closed before the request was sent";
 
-/// The connection is closed with its last clone.
+/// A connection to one Redis server. Closed when the last clone is dropped.
 #[derive(Clone)]
 pub(super) struct Node {
     connection: MultiplexedConnection,
@@ -29,10 +29,11 @@ pub(super) struct Node {
 }
 
 struct State {
-    /// The server has become a replica, or is part of a cluster. Another connection may lead to the right one.
+    /// Whether the server has become a replica or is part of a cluster. Reconnecting may reach the right
+    /// server.
     is_wrong_server: AtomicBool,
-    too_long: Arc<AtomicBool>,
-    driver: Driver,
+    reply_too_long: Arc<AtomicBool>,
+    driver: ConnectionTask,
 }
 
 impl Node {
@@ -42,26 +43,26 @@ impl Node {
         login: Option<&Login>,
         database: u32,
     ) -> Result<Self, Fault> {
-        let mut passwords = login.map(Login::passwords).unwrap_or_default().into_iter();
+        let mut passwords = login.map(Login::candidates).unwrap_or_default().into_iter();
         let mut password = passwords.next();
         loop {
             let mut info = RedisConnectionInfo::default().set_db(database.into()).set_skip_set_lib_name();
             if let Some((user, password)) = password {
                 info = user.iter().fold(info.set_password(password), |info, user| info.set_username(user));
             }
-            let (stream, place) = servers.connect(server).await?;
+            let (stream, permit) = servers.connect(server).await?;
             let opened = if server.scheme.is_tls() {
-                let stream = servers.tls.greet(servers.tls_name(server), stream).await;
+                let stream = servers.tls.handshake(servers.tls_name(server), stream).await;
                 let failed =
                     |e: io::Error| Fault::Unavailable(format!("TLS with {}: {e}", server.authority()));
-                Self::log_in(&info, stream.map_err(failed)?, place).await
+                Self::log_in(&info, stream.map_err(failed)?, permit).await
             } else {
-                Self::log_in(&info, stream, place).await
+                Self::log_in(&info, stream, permit).await
             };
             password = passwords.next();
             match opened {
                 Ok(node) => return Ok(node),
-                Err(error) if error.kind() == ErrorKind::Parse => return Err(not_redis(server)),
+                Err(error) if error.kind() == ErrorKind::Parse => return Err(not_redis_fault(server)),
                 Err(error) if error.kind() != ErrorKind::AuthenticationFailed => {
                     return Err(Fault::Unavailable(format!("{}: {error}", server.authority())));
                 }
@@ -69,8 +70,8 @@ impl Node {
                 Err(_) => {
                     let server = server.authority();
                     return Err(Fault::Unusable(format!(
-                        "{server} refused the login: check the store's `secret`, or write redis+sentinel:// if it \
-                         is a sentinel"
+                        "{server} rejected the login: check the store's `secret`, or use redis+sentinel:// \
+                         if the server is a sentinel"
                     )));
                 }
             }
@@ -80,21 +81,21 @@ impl Node {
     async fn log_in(
         info: &RedisConnectionInfo,
         stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
-        place: Place,
+        permit: ConnectionPermit,
     ) -> RedisResult<Self> {
         let too_long = Arc::default();
-        let stream = Bounded::new(stream, &too_long);
+        let stream = ReplyLimitedStream::new(stream, &too_long);
         // Each request has a deadline of its own.
         let config = AsyncConnectionConfig::new().set_response_timeout(None).set_connection_timeout(None);
         let (connection, driver) = MultiplexedConnection::new_with_config(info, stream, config).await?;
         let driver = tokio::spawn(async move {
-            let _place = place;
+            let _permit = permit;
             driver.await;
         });
         let state = State {
             is_wrong_server: AtomicBool::new(false),
-            too_long,
-            driver: Driver(driver.abort_handle()),
+            reply_too_long: too_long,
+            driver: ConnectionTask(driver.abort_handle()),
         };
         Ok(Self { connection, state: Arc::new(state) })
     }
@@ -104,34 +105,35 @@ impl Node {
     }
 
     pub async fn query<T: FromRedisValue>(&self, command: &Cmd) -> Result<T, Fault> {
-        self.ensure_connected().map_err(fault)?;
-        command.query_async(&mut self.connection.clone()).await.map_err(|error| self.fault(error))
+        self.ensure_connected().map_err(classify_redis_error)?;
+        command.query_async(&mut self.connection.clone()).await.map_err(|error| self.handle_error(error))
     }
 
     /// Runs commands atomically. Returns false if a watched key has changed.
     pub async fn transaction(&self, commands: &[Cmd]) -> Result<bool, Fault> {
-        self.ensure_connected().map_err(fault)?;
+        self.ensure_connected().map_err(classify_redis_error)?;
         let mut all = redis::pipe();
         all.atomic();
         for command in commands {
             all.add_command(command.clone());
         }
         let results: RedisResult<Option<Vec<Value>>> = all.query_async(&mut self.connection.clone()).await;
-        Ok(results.map_err(|error| self.fault(error))?.is_some())
+        Ok(results.map_err(|error| self.handle_error(error))?.is_some())
     }
 
-    /// Compare-and-swap without a script. The caller must be the only user of the connection.
-    pub async fn swap_by_watch(&self, key: &str, was: &[u8], value: &[u8]) -> Result<bool, Fault> {
+    /// Performs a compare-and-swap with `WATCH` instead of a script. The caller must have exclusive use of
+    /// the connection.
+    pub async fn swap_by_watch(&self, key: &str, expected: &[u8], value: &[u8]) -> Result<bool, Fault> {
         loop {
             // An earlier swap may have left a key watched.
             self.query::<()>(&cmd("UNWATCH")).await.map_err(Fault::before_write)?;
             self.query::<()>(cmd("WATCH").arg(key)).await.map_err(Fault::before_write)?;
             let current: Option<Vec<u8>> =
                 self.query(cmd("GET").arg(key)).await.map_err(Fault::before_write)?;
-            if current.as_deref() != Some(was) {
+            if current.as_deref() != Some(expected) {
                 return Ok(false);
             }
-            if self.transaction(&[super::change(key, Some(value))]).await? {
+            if self.transaction(&[super::write_command(key, Some(value))]).await? {
                 return Ok(true);
             }
         }
@@ -144,28 +146,29 @@ impl Node {
         Ok(())
     }
 
-    fn fault(&self, error: RedisError) -> Fault {
+    fn handle_error(&self, error: RedisError) -> Fault {
         if is_read_only(&error) || error.redirect_node().is_some() {
             self.state.is_wrong_server.store(true, Relaxed);
         }
-        fault(self.explained(error))
+        classify_redis_error(self.explain_error(error))
     }
 
-    /// The client's own error does not tell that a reply was too long.
-    fn explained(&self, error: RedisError) -> RedisError {
-        if self.state.too_long.load(Relaxed) {
-            return (ErrorKind::Client, "too long", TooMuch::Answer.to_string()).into();
+    /// Replaces `error` with a specific one if a reply exceeded the size limit. The client's own error does
+    /// not report that cause.
+    fn explain_error(&self, error: RedisError) -> RedisError {
+        if self.state.reply_too_long.load(Relaxed) {
+            return (ErrorKind::Client, "too long", SizeLimitError::Response.to_string()).into();
         }
         error
     }
 }
 
-/// For the cluster client.
+/// Allows the cluster client to use these connections.
 impl ConnectionLike for Node {
     fn req_packed_command<'a>(&'a mut self, command: &'a Cmd) -> RedisFuture<'a, Value> {
         Box::pin(async move {
             self.ensure_connected()?;
-            self.connection.req_packed_command(command).await.map_err(|error| self.explained(error))
+            self.connection.req_packed_command(command).await.map_err(|error| self.explain_error(error))
         })
     }
 
@@ -178,7 +181,7 @@ impl ConnectionLike for Node {
         Box::pin(async move {
             self.ensure_connected()?;
             let values = self.connection.req_packed_commands(commands, offset, count).await;
-            values.map_err(|error| self.explained(error))
+            values.map_err(|error| self.explain_error(error))
         })
     }
 
@@ -187,23 +190,23 @@ impl ConnectionLike for Node {
     }
 }
 
-fn not_redis(server: &Server) -> Fault {
-    Fault::Unusable(format!("{} does not speak the Redis protocol: check the port", server.authority()))
+fn not_redis_fault(server: &Server) -> Fault {
+    Fault::Unusable(format!("{} does not use the Redis protocol: check the port", server.authority()))
 }
 
-/// The errors that the server sent, as it wrote them. A transaction may have several.
+/// Returns the server's error messages verbatim. A transaction may produce several.
 fn server_errors(error: &RedisError) -> Vec<String> {
     let all = error.clone().into_server_errors().unwrap_or_default();
     all.iter().map(|(_, error)| format!("{} {}", error.code(), error.details().unwrap_or_default())).collect()
 }
 
-/// Scripts of Redis 6 report it within another error.
+/// Returns whether the server reported `READONLY`. For scripts, Redis 6 nests this error inside another one.
 fn is_read_only(error: &RedisError) -> bool {
     server_errors(error).iter().any(|text| text.starts_with("READONLY") || text.contains("-READONLY"))
 }
 
-/// Whether a failed command may have been applied, and whether a retry may help.
-pub(super) fn fault(error: RedisError) -> Fault {
+/// Classifies an error by whether the command may have been applied and whether a retry may succeed.
+pub(super) fn classify_redis_error(error: RedisError) -> Fault {
     let reason = server_errors(&error).into_iter().next().unwrap_or_else(|| error.to_string());
     let code = reason.split(' ').next().unwrap_or_default();
     match error.kind() {
@@ -212,7 +215,7 @@ pub(super) fn fault(error: RedisError) -> Fault {
             Fault::Unavailable(reason)
         }
         _ if code == "NOAUTH" => {
-            Fault::Unusable("the server requires a login: name one in `secret`".to_owned())
+            Fault::Unusable("the server requires a login: specify one in `secret`".to_owned())
         }
         _ if ["OOM", "MISCONF", "NOREPLICAS", "DENIED"].contains(&code) => Fault::Unusable(reason),
         ErrorKind::Server(ServerErrorKind::ExecAbort) => Fault::Rejected(reason),
@@ -221,6 +224,6 @@ pub(super) fn fault(error: RedisError) -> Fault {
         }
         ErrorKind::Client => Fault::Aborted(error.detail().map_or(reason, str::to_owned)),
         ErrorKind::Io if reason == NOT_SENT => Fault::Unavailable(reason),
-        _ => Fault::Interrupted(format!("the connection broke: {reason}")),
+        _ => Fault::Interrupted(format!("the connection was lost: {reason}")),
     }
 }

@@ -1,7 +1,8 @@
-//! Replies of a server, which may be of any length. A stream fails before one of them fills the memory.
+//! Limits the size of Redis replies. A server may send a reply of any length, so the stream fails before a
+//! reply can exhaust memory.
 
 use crate::limit;
-use crate::stores::TooMuch;
+use crate::stores::SizeLimitError;
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -9,26 +10,26 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// What one value takes beside its bytes.
-const VALUE_BYTES: u64 = 64;
-/// The beginning of a line that has a number.
-const NUMBER_BYTES_MAX: usize = 32;
+/// Memory overhead counted for each value, in addition to its bytes.
+const VALUE_OVERHEAD_BYTES: u64 = 64;
+/// Number of bytes buffered from the start of each line, enough to parse a length or count.
+const LINE_PREFIX_BYTES_MAX: usize = 32;
 
-/// A stream whose replies are bounded.
-pub(super) struct Bounded<S> {
+/// A stream wrapper that fails when a reply exceeds the size limit.
+pub(super) struct ReplyLimitedStream<S> {
     stream: S,
-    reply: Reply,
-    /// Told when a reply was too long: the client's own error does not say so.
+    parser: ReplyParser,
+    /// Set when a reply exceeds the limit, because the client's own error does not report that cause.
     too_long: Arc<AtomicBool>,
 }
 
-impl<S> Bounded<S> {
+impl<S> ReplyLimitedStream<S> {
     pub fn new(stream: S, too_long: &Arc<AtomicBool>) -> Self {
-        Self { stream, reply: Reply::default(), too_long: Arc::clone(too_long) }
+        Self { stream, parser: ReplyParser::default(), too_long: Arc::clone(too_long) }
     }
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for Bounded<S> {
+impl<S: AsyncRead + Unpin> AsyncRead for ReplyLimitedStream<S> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -36,7 +37,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Bounded<S> {
     ) -> Poll<io::Result<()>> {
         let before = buffer.filled().len();
         ready!(Pin::new(&mut self.stream).poll_read(cx, buffer))?;
-        let read = self.reply.read(&buffer.filled()[before..]);
+        let read = self.parser.feed(&buffer.filled()[before..]);
         Poll::Ready(read.map_err(|too_much| {
             self.too_long.store(true, Relaxed);
             buffer.set_filled(before);
@@ -45,7 +46,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Bounded<S> {
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for Bounded<S> {
+impl<S: AsyncWrite + Unpin> AsyncWrite for ReplyLimitedStream<S> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.stream).poll_write(cx, bytes)
     }
@@ -59,35 +60,37 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Bounded<S> {
     }
 }
 
-/// How far a reply has come (RESP 2): a line, which may announce a text of some bytes or a list of values.
+/// Incremental RESP 2 parser that tracks the size of the current reply. Each value starts with a line, which
+/// may declare a bulk string or an array.
 #[derive(Default)]
-struct Reply {
-    /// Of this reply, those that were announced too.
-    bytes: u64,
-    /// Values that still come.
-    values: u64,
-    /// Bytes of a text that still come.
-    text: u64,
+struct ReplyParser {
+    /// Size of the current reply, including bytes that were declared but not yet received.
+    reply_bytes: u64,
+    /// Number of values still expected in the current reply.
+    remaining_values: u64,
+    /// Number of bytes still expected in the current bulk string.
+    remaining_string_bytes: u64,
     line: Vec<u8>,
 }
 
-impl Reply {
-    fn read(&mut self, mut bytes: &[u8]) -> Result<(), TooMuch> {
+impl ReplyParser {
+    fn feed(&mut self, mut bytes: &[u8]) -> Result<(), SizeLimitError> {
         while !bytes.is_empty() {
-            if self.text > 0 {
-                let now = usize::try_from(self.text).unwrap_or(usize::MAX).min(bytes.len());
-                self.text -= now as u64;
-                bytes = &bytes[now..];
+            if self.remaining_string_bytes > 0 {
+                let consumed =
+                    usize::try_from(self.remaining_string_bytes).unwrap_or(usize::MAX).min(bytes.len());
+                self.remaining_string_bytes -= consumed as u64;
+                bytes = &bytes[consumed..];
                 continue;
             }
-            if self.values == 0 && self.line.is_empty() {
-                (self.values, self.bytes) = (1, 0);
+            if self.remaining_values == 0 && self.line.is_empty() {
+                (self.remaining_values, self.reply_bytes) = (1, 0);
             }
             let end = bytes.iter().position(|byte| *byte == b'\n');
             let (part, rest) = bytes.split_at(end.map_or(bytes.len(), |end| end + 1));
-            self.count(part.len() as u64)?;
-            let room = NUMBER_BYTES_MAX.saturating_sub(self.line.len()).min(part.len());
-            self.line.extend(&part[..room]);
+            self.add_bytes(part.len() as u64)?;
+            let prefix_len = LINE_PREFIX_BYTES_MAX.saturating_sub(self.line.len()).min(part.len());
+            self.line.extend(&part[..prefix_len]);
             bytes = rest;
             if end.is_some() {
                 self.end_line()?;
@@ -96,28 +99,28 @@ impl Reply {
         Ok(())
     }
 
-    fn end_line(&mut self) -> Result<(), TooMuch> {
+    fn end_line(&mut self) -> Result<(), SizeLimitError> {
         let line = std::mem::take(&mut self.line);
-        // None is written as -1. What is no number the client refuses.
+        // A null value has length -1. The client itself rejects lengths that are not numbers.
         let number = line.get(1..).and_then(|digits| std::str::from_utf8(digits).ok()?.trim().parse().ok());
-        self.values = self.values.saturating_sub(1);
+        self.remaining_values = self.remaining_values.saturating_sub(1);
         match (line.first(), number) {
             (Some(b'$'), Some(len)) => {
-                self.count(len)?;
-                self.text = len + 2;
+                self.add_bytes(len)?;
+                self.remaining_string_bytes = len + 2;
             }
             (Some(b'*'), Some(count)) => {
-                self.count(count.saturating_mul(VALUE_BYTES))?;
-                self.values += count;
+                self.add_bytes(count.saturating_mul(VALUE_OVERHEAD_BYTES))?;
+                self.remaining_values += count;
             }
             _ => {}
         }
         Ok(())
     }
 
-    fn count(&mut self, more: u64) -> Result<(), TooMuch> {
-        self.bytes = self.bytes.saturating_add(more);
-        if self.bytes > limit::ANSWER_BYTES_MAX as u64 { Err(TooMuch::Answer) } else { Ok(()) }
+    fn add_bytes(&mut self, more: u64) -> Result<(), SizeLimitError> {
+        self.reply_bytes = self.reply_bytes.saturating_add(more);
+        if self.reply_bytes > limit::ANSWER_BYTES_MAX as u64 { Err(SizeLimitError::Response) } else { Ok(()) }
     }
 }
 
@@ -126,35 +129,39 @@ mod tests {
     use super::*;
 
     #[test]
-    fn replies_come_one_after_another_in_pieces_of_any_size() {
+    fn consecutive_replies_are_parsed_in_chunks_of_any_size() {
         let text = "x".repeat(9 << 20);
         let one =
             format!("*3\r\n${}\r\n{text}\r\n$-1\r\n*2\r\n:7\r\n+a\r\n-ERR no\r\n$0\r\n\r\n", text.len());
         let all = one.repeat(3);
-        for piece in [1_000, 4_097, all.len()] {
-            let mut reply = Reply::default();
-            assert!(all.as_bytes().chunks(piece).all(|bytes| reply.read(bytes).is_ok()), "{piece}");
-            assert_eq!((reply.values, reply.text, reply.line.len()), (0, 0, 0), "{piece}");
+        for chunk_size in [1_000, 4_097, all.len()] {
+            let mut reply = ReplyParser::default();
+            assert!(all.as_bytes().chunks(chunk_size).all(|bytes| reply.feed(bytes).is_ok()), "{chunk_size}");
+            assert_eq!(
+                (reply.remaining_values, reply.remaining_string_bytes, reply.line.len()),
+                (0, 0, 0),
+                "{chunk_size}"
+            );
         }
     }
 
     #[test]
-    fn one_that_would_be_too_long_fails_as_soon_as_it_is_announced() {
-        for begun in
+    fn oversized_reply_fails_as_soon_as_its_length_is_declared() {
+        for prefix in
             ["$100000000000\r\n", "*1000000000\r\n", "*2\r\n$9000000\r\n", "*9223372036854775807\r\n"]
         {
-            let mut reply = Reply::default();
-            let mut read = reply.read(begun.as_bytes());
-            if begun.contains("$9000000") {
+            let mut reply = ReplyParser::default();
+            let mut read = reply.feed(prefix.as_bytes());
+            if prefix.contains("$9000000") {
                 assert_eq!(read, Ok(()));
-                reply.read(&vec![0; 9_000_002]).unwrap();
-                read = reply.read(b"$9000000\r\n");
+                reply.feed(&vec![0; 9_000_002]).unwrap();
+                read = reply.feed(b"$9000000\r\n");
             }
-            assert_eq!(read, Err(TooMuch::Answer), "{begun}");
+            assert_eq!(read, Err(SizeLimitError::Response), "{prefix}");
         }
-        // A line without an end.
-        let mut reply = Reply::default();
-        let piece = [b'+'; 1 << 20];
-        assert!((0..17).any(|_| reply.read(&piece).is_err()));
+        // An unterminated line.
+        let mut reply = ReplyParser::default();
+        let chunk = [b'+'; 1 << 20];
+        assert!((0..17).any(|_| reply.feed(&chunk).is_err()));
     }
 }

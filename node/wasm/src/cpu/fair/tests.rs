@@ -1,16 +1,16 @@
-//! Shares of services, and guests that are given up.
+//! Tests of fair sharing among services and of guest cancellation.
 
 use super::*;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
-/// A guest that computes for a millisecond at a time until it is told to stop.
-fn busy(stop: &Arc<AtomicBool>, slices: &Arc<AtomicU64>) -> Pin<Box<dyn Future<Output = ()> + Send>> {
+/// Returns a guest that spins for one millisecond per slice until `stop` is set.
+fn busy_guest(stop: &Arc<AtomicBool>, slices: &Arc<AtomicU64>) -> Pin<Box<dyn Future<Output = ()> + Send>> {
     let (stop, slices) = (Arc::clone(stop), Arc::clone(slices));
     Box::pin(async move {
         while !stop.load(SeqCst) {
-            let begun = Instant::now();
-            while begun.elapsed() < Duration::from_millis(1) {
+            let started = Instant::now();
+            while started.elapsed() < Duration::from_millis(1) {
                 std::hint::spin_loop();
             }
             slices.fetch_add(1, SeqCst);
@@ -25,13 +25,13 @@ async fn a_service_with_many_guests_gets_no_more_than_one_with_few() {
     let stop = Arc::new(AtomicBool::new(false));
     let (many, few) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicU64::new(0)));
     let (share_of_many, share_of_few) = (Arc::default(), Arc::default());
-    let mut placed: Vec<_> = (0..20).map(|_| pool.place(&share_of_many, busy(&stop, &many))).collect();
-    placed.push(pool.place(&share_of_few, busy(&stop, &few)));
+    let mut handles: Vec<_> = (0..20).map(|_| pool.spawn(&share_of_many, busy_guest(&stop, &many))).collect();
+    handles.push(pool.spawn(&share_of_few, busy_guest(&stop, &few)));
     while many.load(SeqCst) + few.load(SeqCst) < 200 {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
     stop.store(true, SeqCst);
-    for guest in placed {
+    for guest in handles {
         assert_eq!(guest.await, Some(()));
     }
     let (many, few) = (many.load(SeqCst), few.load(SeqCst));
@@ -39,7 +39,7 @@ async fn a_service_with_many_guests_gets_no_more_than_one_with_few() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_guest_that_is_given_up_is_dropped() {
+async fn cancelled_guest_is_dropped() {
     struct Dropped(Arc<AtomicBool>);
     impl Drop for Dropped {
         fn drop(&mut self) {
@@ -50,8 +50,8 @@ async fn a_guest_that_is_given_up_is_dropped() {
     for computing in [false, true] {
         let gone = Arc::new(AtomicBool::new(false));
         let witness = Dropped(Arc::clone(&gone));
-        let inner = busy(&Arc::default(), &Arc::default());
-        let placed = pool.place(
+        let inner = busy_guest(&Arc::default(), &Arc::default());
+        let handle = pool.spawn(
             &Arc::default(),
             Box::pin(async move {
                 let _witness = witness;
@@ -63,7 +63,7 @@ async fn a_guest_that_is_given_up_is_dropped() {
             }),
         );
         tokio::time::sleep(Duration::from_millis(5)).await;
-        drop(placed);
+        drop(handle);
         while !gone.load(SeqCst) {
             tokio::task::yield_now().await;
         }
@@ -73,12 +73,12 @@ async fn a_guest_that_is_given_up_is_dropped() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_guest_that_waits_is_woken() {
     let pool = FairPool::start(2).unwrap();
-    let placed = pool.place(
+    let handle = pool.spawn(
         &Arc::default(),
         Box::pin(async {
             tokio::time::sleep(Duration::from_millis(5)).await;
             7
         }),
     );
-    assert_eq!(placed.await, Some(7));
+    assert_eq!(handle.await, Some(7));
 }

@@ -1,4 +1,4 @@
-//! Objects and lists of objects that a guest reads, each within a deadline.
+//! Objects and object listings that a guest reads, each with a deadline.
 
 use crate::limit;
 use crate::providers::blobstore::{Chunks, Names, Object};
@@ -8,64 +8,72 @@ use std::time::Instant;
 use tokio::time::timeout_at;
 use wasmtime_wasi::p2::{InputStream, Pollable, StreamError, StreamResult};
 
-/// The error of an operation that takes too long.
-pub(super) const LATE: &str = "it did not answer in time";
+/// Error message for an operation that timed out.
+pub(super) const TIMED_OUT: &str = "the operation did not complete in time";
 
-/// An object that was asked for.
+/// An object that a guest has requested (`incoming-value`).
 pub struct Incoming {
-    /// The object, for error messages.
-    pub(super) of: String,
+    /// Description of the object, for error messages.
+    pub(super) description: String,
     pub(super) object: Object,
-    pub(super) due: Instant,
+    pub(super) deadline: Instant,
 }
 
 impl Incoming {
-    /// All of it at once.
-    pub(super) async fn whole(self) -> Result<Vec<u8>, String> {
-        let most = limit::OBJECT_BYTES_AT_ONCE_MAX;
-        if self.object.size_bytes > most as u64 {
+    /// Reads the whole object into memory.
+    pub(super) async fn read_all(self) -> Result<Vec<u8>, String> {
+        let max_bytes = limit::OBJECT_BYTES_AT_ONCE_MAX;
+        if self.object.size_bytes > max_bytes as u64 {
             return Err(format!(
-                "{} has {} bytes, more than the {} MiB that are given at once: read it as a stream",
-                self.of,
+                "{} has {} bytes, more than the {} MiB that can be read in one call: read it as a stream",
+                self.description,
                 self.object.size_bytes,
-                most >> 20
+                max_bytes >> 20
             ));
         }
-        let mut reader = self.reader();
+        let mut reader = self.into_reader();
         let mut all = Vec::new();
-        while let Some(chunk) = reader.next().await {
+        while let Some(chunk) = reader.next_chunk().await {
             all.extend_from_slice(&chunk?);
-            if all.len() > most {
-                return Err(format!("{} is longer than it said", reader.of));
+            if all.len() > max_bytes {
+                return Err(format!("{} is longer than its declared size", reader.description));
             }
         }
         Ok(all)
     }
 
-    pub(super) fn reader(self) -> Reader {
-        Reader { of: self.of, chunks: self.object.chunks, due: self.due, next: None, is_over: false }
+    pub(super) fn into_reader(self) -> Reader {
+        Reader {
+            description: self.description,
+            chunks: self.object.chunks,
+            deadline: self.deadline,
+            buffered: None,
+            is_finished: false,
+        }
     }
 }
 
-/// The bytes of an object as a guest reads them.
+/// The input stream through which a guest reads an object.
 pub(super) struct Reader {
-    of: String,
+    description: String,
     chunks: Chunks,
-    due: Instant,
-    /// What came and was not read yet.
-    next: Option<Result<Bytes, String>>,
-    is_over: bool,
+    deadline: Instant,
+    /// A chunk or error that was received but not yet read by the guest.
+    buffered: Option<Result<Bytes, String>>,
+    is_finished: bool,
 }
 
 impl Reader {
-    async fn next(&mut self) -> Option<Result<Bytes, String>> {
-        while !self.is_over {
-            let next = timeout_at(self.due.into(), self.chunks.next()).await;
-            let next = next.unwrap_or_else(|_| Some(Err(LATE.to_owned())));
-            self.is_over = !matches!(next, Some(Ok(_)));
+    async fn next_chunk(&mut self) -> Option<Result<Bytes, String>> {
+        while !self.is_finished {
+            let next = timeout_at(self.deadline.into(), self.chunks.next()).await;
+            let next = next.unwrap_or_else(|_| Some(Err(TIMED_OUT.to_owned())));
+            self.is_finished = !matches!(next, Some(Ok(_)));
             match next {
                 Some(Ok(chunk)) if chunk.is_empty() => {}
-                next => return next.map(|next| next.map_err(|why| format!("{}: {why}", self.of))),
+                next => {
+                    return next.map(|next| next.map_err(|reason| format!("{}: {reason}", self.description)));
+                }
             }
         }
         None
@@ -75,8 +83,8 @@ impl Reader {
 #[wasmtime_wasi::async_trait]
 impl Pollable for Reader {
     async fn ready(&mut self) {
-        if self.next.is_none() {
-            self.next = self.next().await;
+        if self.buffered.is_none() {
+            self.buffered = self.next_chunk().await;
         }
     }
 }
@@ -84,41 +92,41 @@ impl Pollable for Reader {
 #[wasmtime_wasi::async_trait]
 impl InputStream for Reader {
     fn read(&mut self, size: usize) -> StreamResult<Bytes> {
-        // A guest may read without waiting.
+        // A guest may read without polling for readiness first.
         let _ = self.ready().now_or_never();
-        match self.next.take() {
+        match self.buffered.take() {
             Some(Ok(mut chunk)) => {
                 let part = chunk.split_to(size.min(chunk.len()));
-                self.next = (!chunk.is_empty()).then_some(Ok(chunk));
+                self.buffered = (!chunk.is_empty()).then_some(Ok(chunk));
                 Ok(part)
             }
-            Some(Err(why)) => Err(StreamError::LastOperationFailed(wasmtime::Error::msg(why))),
-            None if self.is_over => Err(StreamError::Closed),
+            Some(Err(reason)) => Err(StreamError::LastOperationFailed(wasmtime::Error::msg(reason))),
+            None if self.is_finished => Err(StreamError::Closed),
             None => Ok(Bytes::new()),
         }
     }
 }
 
-/// A list of objects that a guest reads.
+/// An object listing that a guest reads (`stream-object-names`).
 pub struct Listing {
-    /// The container, for error messages.
-    pub(super) of: String,
+    /// Description of the container, for error messages.
+    pub(super) description: String,
     pub(super) names: Names,
-    pub(super) due: Instant,
+    pub(super) deadline: Instant,
 }
 
 impl Listing {
-    /// At most so many names, and whether they were the last.
-    pub(super) async fn next(&mut self, count: u64) -> Result<(Vec<String>, bool), String> {
+    /// Returns up to `count` names, and whether the listing has ended.
+    pub(super) async fn next_names(&mut self, count: u64) -> Result<(Vec<String>, bool), String> {
         let (mut read, mut bytes) = (Vec::new(), 0);
         while (read.len() as u64) < count && bytes < limit::NAMES_BYTES_AT_ONCE_MAX {
-            let next = timeout_at(self.due.into(), self.names.next()).await;
-            match next.unwrap_or_else(|_| Some(Err(LATE.to_owned()))) {
+            let next = timeout_at(self.deadline.into(), self.names.next()).await;
+            match next.unwrap_or_else(|_| Some(Err(TIMED_OUT.to_owned()))) {
                 Some(Ok(name)) => {
                     bytes += name.len() + size_of::<String>();
                     read.push(name);
                 }
-                Some(Err(why)) => return Err(format!("{}: {why}", self.of)),
+                Some(Err(reason)) => return Err(format!("{}: {reason}", self.description)),
                 None => return Ok((read, true)),
             }
         }

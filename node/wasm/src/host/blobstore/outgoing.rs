@@ -1,9 +1,9 @@
 //! Objects that a guest writes.
 //!
-//! It may ask a container to take a value before it writes it, or afterwards. In the first case the bytes stream
-//! into the container; in the second they wait in the host's memory, within a bound.
+//! A guest may call `write-data` before or after writing a value's bytes. If before, the bytes are streamed
+//! to the container. If after, they are buffered in host memory, up to a limit.
 
-use super::incoming::LATE;
+use super::incoming::TIMED_OUT;
 use crate::instance::quotas::Uploads;
 use crate::limit;
 use crate::providers::blobstore::{Chunks, Container};
@@ -17,7 +17,7 @@ use tokio::time::{timeout, timeout_at};
 use wasmtime_wasi::p2::{OutputStream, Pollable, StreamError, StreamResult};
 use wasmtime_wasi::runtime::{AbortOnDropJoinHandle, spawn};
 
-/// A value that a guest writes.
+/// A value that a guest writes (`outgoing-value`).
 pub struct Outgoing {
     pipe: Arc<Pipe>,
     has_writer: bool,
@@ -26,7 +26,7 @@ pub struct Outgoing {
 
 struct Upload {
     result: AbortOnDropJoinHandle<Result<(), String>>,
-    _place: OwnedSemaphorePermit,
+    _permit: OwnedSemaphorePermit,
 }
 
 impl Outgoing {
@@ -40,59 +40,64 @@ impl Outgoing {
         Self { pipe: Arc::new(pipe), has_writer: false, upload: None }
     }
 
-    /// Its stream, once.
-    pub(super) fn writer(&mut self) -> Option<Writer> {
+    /// Returns the value's output stream, or `None` if it was already taken.
+    pub(super) fn take_writer(&mut self) -> Option<Writer> {
         let is_first = !std::mem::replace(&mut self.has_writer, true);
         is_first.then(|| Writer(Arc::clone(&self.pipe)))
     }
 
-    /// Begins to write it to an object.
-    pub(super) fn write_to(
+    /// Starts uploading the value to the object `name` in `container`.
+    pub(super) fn start_upload(
         &mut self,
         container: &Arc<dyn Container>,
         name: String,
-        due: Instant,
+        deadline: Instant,
     ) -> Result<(), String> {
         if self.upload.is_some() {
-            return Err("this value is written already: make one for each object".to_owned());
+            return Err(
+                "this value was already written to an object: create a new value for each object".to_owned()
+            );
         }
-        let place = Arc::clone(&self.pipe.uploads.places).try_acquire_owned();
-        let place = place.map_err(|_| {
-            format!("{} objects are being written already: finish one first", limit::UPLOADS_AT_ONCE_MAX)
+        let permit = Arc::clone(&self.pipe.uploads.permits).try_acquire_owned();
+        let permit = permit.map_err(|_| {
+            format!("{} objects are already being written: finish one first", limit::UPLOADS_AT_ONCE_MAX)
         })?;
-        self.pipe.state().is_taken = true;
+        self.pipe.state().has_consumer = true;
         self.pipe.writable.notify_one();
         let (container, pipe) = (Arc::clone(container), Arc::clone(&self.pipe));
         let result = spawn(async move {
             let put = container.put(name, pipe.chunks());
-            let put = timeout_at(due.into(), put).await.unwrap_or_else(|_| Err(LATE.to_owned()));
-            // The writer gets this error.
-            let why = put.as_ref().err().cloned();
-            pipe.state().failed = Some(why.unwrap_or_else(|| "the object is complete".to_owned()));
+            let put = timeout_at(deadline.into(), put).await.unwrap_or_else(|_| Err(TIMED_OUT.to_owned()));
+            // Further writes by the guest fail with this error.
+            let reason = put.as_ref().err().cloned();
+            pipe.state().close_reason =
+                Some(reason.unwrap_or_else(|| "the upload has already completed".to_owned()));
             pipe.writable.notify_one();
             put
         });
-        self.upload = Some(Upload { result, _place: place });
+        self.upload = Some(Upload { result, _permit: permit });
         Ok(())
     }
 
-    /// Whether dropping it now leaves an object unwritten.
+    /// Returns whether dropping the value would abort an upload.
     pub(super) fn is_unfinished(&self) -> bool {
         self.upload.is_some()
     }
 
-    /// All is written: waits until the container has it.
-    pub(super) async fn finish(self, within: Duration) -> Result<(), String> {
+    /// Marks the value as complete, and waits until the container has stored it.
+    pub(super) async fn finish(self, time_limit: Duration) -> Result<(), String> {
         let Some(upload) = self.upload else {
-            return Err("no container has this value: call `write-data` before `finish`".to_owned());
+            return Err(
+                "this value was not passed to a container: call `write-data` before `finish`".to_owned()
+            );
         };
         self.pipe.state().is_complete = true;
         self.pipe.readable.notify_one();
-        timeout(within, upload.result).await.unwrap_or_else(|_| Err(LATE.to_owned()))
+        timeout(time_limit, upload.result).await.unwrap_or_else(|_| Err(TIMED_OUT.to_owned()))
     }
 }
 
-/// Between the guest that writes and the container that reads.
+/// Buffer between the guest that writes a value and the container that reads it.
 struct Pipe {
     uploads: Arc<Uploads>,
     state: Mutex<State>,
@@ -102,12 +107,12 @@ struct Pipe {
 
 #[derive(Default)]
 struct State {
-    /// What was written and not read yet.
-    written: BytesMut,
-    is_taken: bool,
+    /// Bytes that the guest has written and the container has not read yet.
+    buffer: BytesMut,
+    has_consumer: bool,
     is_complete: bool,
-    /// Why nothing more is read.
-    failed: Option<String>,
+    /// The reason why the container stopped reading.
+    close_reason: Option<String>,
 }
 
 impl Pipe {
@@ -115,16 +120,16 @@ impl Pipe {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// What is written, until the value is complete.
+    /// Returns a stream of the written bytes, which ends when the value is complete.
     fn chunks(self: &Arc<Self>) -> Chunks {
         stream::unfold(Arc::clone(self), |pipe| async move {
             loop {
                 let (chunk, is_complete) = {
                     let mut state = pipe.state();
-                    (std::mem::take(&mut state.written).freeze(), state.is_complete)
+                    (std::mem::take(&mut state.buffer).freeze(), state.is_complete)
                 };
                 if !chunk.is_empty() {
-                    pipe.uploads.bytes.fetch_sub(chunk.len(), Relaxed);
+                    pipe.uploads.buffered_bytes.fetch_sub(chunk.len(), Relaxed);
                     pipe.writable.notify_one();
                     return Some((Ok(chunk), pipe));
                 }
@@ -137,41 +142,43 @@ impl Pipe {
         .boxed()
     }
 
-    /// How much may be written now; 0 if it is worth waiting.
-    fn room(&self) -> StreamResult<usize> {
-        let failed = |why: String| Err(StreamError::LastOperationFailed(wasmtime::Error::msg(why)));
+    /// Returns the number of bytes that may be written without waiting. Zero means that the writer should
+    /// wait.
+    fn write_capacity(&self) -> StreamResult<usize> {
+        let failed = |reason: String| Err(StreamError::LastOperationFailed(wasmtime::Error::msg(reason)));
         let state = self.state();
-        if let Some(why) = &state.failed {
-            return failed(why.clone());
+        if let Some(reason) = &state.close_reason {
+            return failed(reason.clone());
         }
-        if state.is_taken {
-            return Ok(limit::WRITTEN_AT_ONCE_MAX.saturating_sub(state.written.len()));
+        if state.has_consumer {
+            return Ok(limit::WRITTEN_AT_ONCE_MAX.saturating_sub(state.buffer.len()));
         }
-        let waiting = self.uploads.bytes.load(Relaxed);
+        let waiting = self.uploads.buffered_bytes.load(Relaxed);
         match limit::EARLY_OBJECT_BYTES_MAX.saturating_sub(waiting) {
             0 => failed(format!(
-                "more than {} MiB were written before a container has them: call `write-data` first, then write",
+                "more than {} MiB were written before the value was passed to a container: call \
+                 `write-data` first, then write",
                 limit::EARLY_OBJECT_BYTES_MAX >> 20
             )),
-            room => Ok(room.min(limit::WRITTEN_AT_ONCE_MAX)),
+            capacity => Ok(capacity.min(limit::WRITTEN_AT_ONCE_MAX)),
         }
     }
 }
 
 impl Drop for Pipe {
     fn drop(&mut self) {
-        let bytes = self.state().written.len();
-        self.uploads.bytes.fetch_sub(bytes, Relaxed);
+        let bytes = self.state().buffer.len();
+        self.uploads.buffered_bytes.fetch_sub(bytes, Relaxed);
     }
 }
 
-/// The stream by which a guest writes a value.
+/// The output stream through which a guest writes a value.
 pub(super) struct Writer(Arc<Pipe>);
 
 #[wasmtime_wasi::async_trait]
 impl Pollable for Writer {
     async fn ready(&mut self) {
-        while matches!(self.0.room(), Ok(0)) {
+        while matches!(self.0.write_capacity(), Ok(0)) {
             self.0.writable.notified().await;
         }
     }
@@ -180,21 +187,21 @@ impl Pollable for Writer {
 #[wasmtime_wasi::async_trait]
 impl OutputStream for Writer {
     fn write(&mut self, bytes: Bytes) -> StreamResult<()> {
-        if bytes.len() > self.0.room()? {
-            return Err(StreamError::trap("it wrote more than it was allowed"));
+        if bytes.len() > self.0.write_capacity()? {
+            return Err(StreamError::trap("the write exceeds the size permitted by `check-write`"));
         }
-        self.0.uploads.bytes.fetch_add(bytes.len(), Relaxed);
-        self.0.state().written.extend_from_slice(&bytes);
+        self.0.uploads.buffered_bytes.fetch_add(bytes.len(), Relaxed);
+        self.0.state().buffer.extend_from_slice(&bytes);
         self.0.readable.notify_one();
         Ok(())
     }
 
     fn flush(&mut self) -> StreamResult<()> {
-        self.0.room().map(drop)
+        self.0.write_capacity().map(drop)
     }
 
     fn check_write(&mut self) -> StreamResult<usize> {
-        self.0.room()
+        self.0.write_capacity()
     }
 }
 
@@ -202,13 +209,13 @@ impl OutputStream for Writer {
 mod tests {
     use super::*;
 
-    fn written(value: &mut Outgoing) -> (usize, Option<String>) {
-        let mut writer = value.writer().unwrap();
+    fn write_until_full(value: &mut Outgoing) -> (usize, Option<String>) {
+        let mut writer = value.take_writer().unwrap();
         let mut written = 0;
         loop {
             match writer.check_write() {
                 Ok(0) => return (written, None),
-                Ok(room) => writer.write(Bytes::from(vec![0; room])).unwrap(),
+                Ok(capacity) => writer.write(Bytes::from(vec![0; capacity])).unwrap(),
                 Err(error) => return (written, Some(error.to_string())),
             }
             written += limit::WRITTEN_AT_ONCE_MAX;
@@ -216,20 +223,20 @@ mod tests {
     }
 
     #[test]
-    fn what_no_container_has_yet_is_bounded_over_all_values_of_an_instance() {
+    fn early_write_buffer_limit_is_shared_by_all_values_of_an_instance() {
         let uploads = Arc::default();
         let mut values = [Outgoing::new(&uploads), Outgoing::new(&uploads)];
-        let (bytes, error) = written(&mut values[0]);
+        let (bytes, error) = write_until_full(&mut values[0]);
         assert_eq!(bytes, limit::EARLY_OBJECT_BYTES_MAX);
         assert!(error.unwrap().contains("call `write-data` first"));
-        assert!(written(&mut values[1]).1.is_some());
+        assert!(write_until_full(&mut values[1]).1.is_some());
         drop(values);
-        assert_eq!(uploads.bytes.load(Relaxed), 0);
+        assert_eq!(uploads.buffered_bytes.load(Relaxed), 0);
     }
 
-    struct Never;
+    struct StalledContainer;
 
-    impl Container for Never {
+    impl Container for StalledContainer {
         fn put(&self, _: String, chunks: Chunks) -> crate::Later<()> {
             Box::pin(async move {
                 let _held = chunks;
@@ -259,17 +266,17 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_container_that_takes_nothing_costs_its_writer_an_error_in_time_and_little_memory() {
-        let (uploads, never) = (Arc::default(), Arc::new(Never) as Arc<dyn Container>);
+    async fn stalled_container_times_out_the_writer_with_bounded_memory_use() {
+        let (uploads, stalled) = (Arc::default(), Arc::new(StalledContainer) as Arc<dyn Container>);
         let mut value = Outgoing::new(&uploads);
-        let due = Instant::now() + Duration::from_millis(50);
-        value.write_to(&never, "a".into(), due).unwrap();
-        assert!(value.write_to(&never, "b".into(), due).is_err());
-        let mut writer = value.writer().unwrap();
+        let deadline = Instant::now() + Duration::from_millis(50);
+        value.start_upload(&stalled, "a".into(), deadline).unwrap();
+        assert!(value.start_upload(&stalled, "b".into(), deadline).is_err());
+        let mut writer = value.take_writer().unwrap();
         let all = Bytes::from(vec![0; 4 * limit::WRITTEN_AT_ONCE_MAX]);
         let error = writer.blocking_write_and_flush(all).await.unwrap_err().to_string();
-        assert!(error.contains(LATE), "{error}");
-        assert!(uploads.bytes.load(Relaxed) <= limit::WRITTEN_AT_ONCE_MAX);
-        assert_eq!(value.finish(Duration::from_secs(1)).await, Err(LATE.to_owned()));
+        assert!(error.contains(TIMED_OUT), "{error}");
+        assert!(uploads.buffered_bytes.load(Relaxed) <= limit::WRITTEN_AT_ONCE_MAX);
+        assert_eq!(value.finish(Duration::from_secs(1)).await, Err(TIMED_OUT.to_owned()));
     }
 }

@@ -1,8 +1,8 @@
-//! `wasi:blobstore@0.2.0-draft`.
+//! Host implementation of `wasi:blobstore@0.2.0-draft`.
 
-use super::incoming::{Incoming, LATE, Listing};
+use super::incoming::{Incoming, Listing, TIMED_OUT};
 use super::outgoing::Outgoing;
-use crate::instance::state::{State, patience};
+use crate::instance::state::{State, outbound_timeout};
 use crate::limit;
 use crate::providers::blobstore::{Container, Object, ObjectInfo};
 use generated::wasi::blobstore::{blobstore, container, types};
@@ -30,17 +30,18 @@ mod generated {
     });
 }
 
-/// A container that a guest has open.
+/// A container that a guest has opened.
 pub struct Open {
     name: String,
     container: Arc<dyn Container>,
 }
 
 type Outcome<T> = std::result::Result<T, String>;
-/// An answer of the interface, whose errors are in words.
-type Answer<T> = Result<Outcome<T>>;
+/// The result of a host function. The outer error traps; the inner error is a message for the guest.
+type HostResult<T> = Result<Outcome<T>>;
 
-/// Links the interfaces. Whether a component may import them is judged before.
+/// Adds the `wasi:blobstore` interfaces to `linker`. Whether a component may import them is checked
+/// beforehand.
 pub(crate) fn add_to_linker(linker: &mut Linker<State>) -> Result<()> {
     types::add_to_linker::<State, HasSelf<State>>(linker, |state| state)?;
     container::add_to_linker::<State, HasSelf<State>>(linker, |state| state)?;
@@ -48,41 +49,45 @@ pub(crate) fn add_to_linker(linker: &mut Linker<State>) -> Result<()> {
 }
 
 impl Open {
-    /// Asks for something, and says of which container an error is.
-    async fn ask<T>(&self, within: Duration, answer: impl Future<Output = Outcome<T>>) -> Outcome<T> {
-        let answer = timeout(within, answer).await.unwrap_or_else(|_| Err(LATE.to_owned()));
-        answer.map_err(|why| format!("the container {}: {why}", self.name))
+    /// Awaits `operation` with a timeout, and prefixes any error with the container's name.
+    async fn run_with_timeout<T>(
+        &self,
+        time_limit: Duration,
+        operation: impl Future<Output = Outcome<T>>,
+    ) -> Outcome<T> {
+        let operation = timeout(time_limit, operation).await.unwrap_or_else(|_| Err(TIMED_OUT.to_owned()));
+        operation.map_err(|reason| format!("the container {}: {reason}", self.name))
     }
 
-    async fn object(&self, within: Duration, name: &str, range: Range<u64>) -> Outcome<Object> {
-        check(name)?;
-        let found = self.ask(within, self.container.get(name.to_owned(), range)).await?;
-        found.ok_or_else(|| self.has_no(name))
+    async fn get_object(&self, time_limit: Duration, name: &str, range: Range<u64>) -> Outcome<Object> {
+        validate_object_name(name)?;
+        let found = self.run_with_timeout(time_limit, self.container.get(name.to_owned(), range)).await?;
+        found.ok_or_else(|| self.not_found_error(name))
     }
 
-    async fn info_of(&self, within: Duration, name: &str) -> Outcome<Option<ObjectInfo>> {
-        check(name)?;
-        self.ask(within, self.container.info(name.to_owned())).await
+    async fn object_info(&self, time_limit: Duration, name: &str) -> Outcome<Option<ObjectInfo>> {
+        validate_object_name(name)?;
+        self.run_with_timeout(time_limit, self.container.info(name.to_owned())).await
     }
 
-    async fn delete(&self, within: Duration, names: Vec<String>) -> Outcome<()> {
-        names.iter().try_for_each(|name| check(name))?;
+    async fn delete(&self, time_limit: Duration, names: Vec<String>) -> Outcome<()> {
+        names.iter().try_for_each(|name| validate_object_name(name))?;
         if names.is_empty() {
             return Ok(());
         }
-        self.ask(within, self.container.delete(names)).await
+        self.run_with_timeout(time_limit, self.container.delete(names)).await
     }
 
-    fn has_no(&self, name: &str) -> String {
+    fn not_found_error(&self, name: &str) -> String {
         format!("the container {} has no object {name:?}", self.name)
     }
 }
 
-fn check(name: &str) -> Outcome<()> {
-    let most = limit::OBJECT_NAME_BYTES_MAX;
+fn validate_object_name(name: &str) -> Outcome<()> {
+    let max_bytes = limit::OBJECT_NAME_BYTES_MAX;
     match name.len() {
-        len if (1..=most).contains(&len) => Ok(()),
-        len => Err(format!("the name of an object has 1 to {most} bytes, and this one {len}")),
+        len if (1..=max_bytes).contains(&len) => Ok(()),
+        len => Err(format!("an object name must have 1 to {max_bytes} bytes, but this one has {len}")),
     }
 }
 
@@ -90,75 +95,81 @@ impl State {
     fn container(&mut self, name: &str) -> Outcome<Open> {
         let (opened, providers) = self.providers();
         let Some(container) = opened.container(providers, name) else {
-            let why = format!("there is no container {name:?}: name it in `uses.blobstore` of the manifest");
-            self.service().logs.host(why.clone());
-            return Err(why);
+            let reason =
+                format!("there is no container {name:?}: name it in `uses.blobstore` of the manifest");
+            self.service().logs.log_host_message(reason.clone());
+            return Err(reason);
         };
         Ok(Open { name: name.to_owned(), container })
     }
 
-    fn open_container(&mut self, name: &str) -> Answer<Resource<Open>> {
+    fn open_container(&mut self, name: &str) -> HostResult<Resource<Open>> {
         let open = match self.container(name) {
             Ok(open) => open,
-            Err(why) => return Ok(Err(why)),
+            Err(reason) => return Ok(Err(reason)),
         };
         Ok(Ok(self.resources().push(open)?))
     }
 
-    fn opened(&mut self, container: &Resource<Open>) -> Result<Open> {
+    fn container_handle(&mut self, container: &Resource<Open>) -> Result<Open> {
         let Open { name, container } = self.resources().get(container)?;
         Ok(Open { name: name.clone(), container: Arc::clone(container) })
     }
 
-    /// The deadline of a stream that begins now. It may go on after the head of a response was sent.
-    fn stream_due(&self) -> Instant {
-        Instant::now() + self.remaining_in_all() * 3 / 4
+    /// Returns the deadline for a stream that starts at this moment. The stream may continue after the
+    /// response headers were sent.
+    fn stream_deadline(&self) -> Instant {
+        Instant::now() + self.remaining_total_time() * 3 / 4
     }
 
     async fn copy(&mut self, from: &types::ObjectId, to: &types::ObjectId) -> Outcome<()> {
         let (source, target) = (self.container(&from.container)?, self.container(&to.container)?);
-        check(&to.object)?;
-        let (begins, ends) = (patience(self), self.stream_due());
-        let object = source.object(begins, &from.object, 0..u64::MAX).await?;
-        let left = ends.saturating_duration_since(Instant::now());
-        target.ask(left, target.container.put(to.object.clone(), object.chunks)).await
+        validate_object_name(&to.object)?;
+        let (open_timeout, deadline) = (outbound_timeout(self), self.stream_deadline());
+        let object = source.get_object(open_timeout, &from.object, 0..u64::MAX).await?;
+        let remaining = deadline.saturating_duration_since(Instant::now());
+        target.run_with_timeout(remaining, target.container.put(to.object.clone(), object.chunks)).await
     }
 }
 
 impl blobstore::Host for State {
-    /// Containers of the manifest always exist.
-    async fn create_container(&mut self, name: String) -> Answer<Resource<Open>> {
+    /// Opens the container, because containers declared in the manifest always exist.
+    async fn create_container(&mut self, name: String) -> HostResult<Resource<Open>> {
         self.open_container(&name)
     }
 
-    async fn get_container(&mut self, name: String) -> Answer<Resource<Open>> {
+    async fn get_container(&mut self, name: String) -> HostResult<Resource<Open>> {
         self.open_container(&name)
     }
 
-    async fn delete_container(&mut self, name: String) -> Answer<()> {
-        let delete = |_| Err(format!("the container {name} belongs to the manifest: clear it instead"));
+    async fn delete_container(&mut self, name: String) -> HostResult<()> {
+        let delete = |_| {
+            Err(format!(
+                "the container {name} is declared in the manifest and cannot be deleted: clear it instead"
+            ))
+        };
         Ok(self.container(&name).and_then(delete))
     }
 
-    async fn container_exists(&mut self, name: String) -> Answer<bool> {
+    async fn container_exists(&mut self, name: String) -> HostResult<bool> {
         let containers = self.service().providers.containers.as_ref();
         Ok(Ok(containers.is_some_and(|containers| containers.open(&name).is_some())))
     }
 
-    async fn copy_object(&mut self, src: types::ObjectId, dest: types::ObjectId) -> Answer<()> {
+    async fn copy_object(&mut self, src: types::ObjectId, dest: types::ObjectId) -> HostResult<()> {
         Ok(self.copy(&src, &dest).await)
     }
 
-    async fn move_object(&mut self, src: types::ObjectId, dest: types::ObjectId) -> Answer<()> {
+    async fn move_object(&mut self, src: types::ObjectId, dest: types::ObjectId) -> HostResult<()> {
         if (&src.container, &src.object) == (&dest.container, &dest.object) {
             return self.copy_object(src, dest).await;
         }
-        if let Err(why) = self.copy(&src, &dest).await {
-            return Ok(Err(why));
+        if let Err(reason) = self.copy(&src, &dest).await {
+            return Ok(Err(reason));
         }
         match self.container(&src.container) {
-            Ok(source) => Ok(source.delete(patience(self), vec![src.object]).await),
-            Err(why) => Ok(Err(why)),
+            Ok(source) => Ok(source.delete(outbound_timeout(self), vec![src.object]).await),
+            Err(reason) => Ok(Err(reason)),
         }
     }
 }
@@ -166,13 +177,13 @@ impl blobstore::Host for State {
 impl container::Host for State {}
 
 impl container::HostContainer for State {
-    async fn name(&mut self, container: Resource<Open>) -> Answer<String> {
-        Ok(Ok(self.opened(&container)?.name))
+    async fn name(&mut self, container: Resource<Open>) -> HostResult<String> {
+        Ok(Ok(self.container_handle(&container)?.name))
     }
 
-    async fn info(&mut self, container: Resource<Open>) -> Answer<types::ContainerMetadata> {
-        // The time of its creation is not known.
-        Ok(Ok(types::ContainerMetadata { name: self.opened(&container)?.name, created_at: 0 }))
+    async fn info(&mut self, container: Resource<Open>) -> HostResult<types::ContainerMetadata> {
+        // The container's creation time is unknown.
+        Ok(Ok(types::ContainerMetadata { name: self.container_handle(&container)?.name, created_at: 0 }))
     }
 
     async fn get_data(
@@ -181,14 +192,14 @@ impl container::HostContainer for State {
         name: String,
         start: u64,
         end: u64,
-    ) -> Answer<Resource<Incoming>> {
-        let (open, due) = (self.opened(&container)?, self.stream_due());
+    ) -> HostResult<Resource<Incoming>> {
+        let (open, deadline) = (self.container_handle(&container)?, self.stream_deadline());
         // The end is inclusive.
-        let object = open.object(patience(self), &name, start..end.saturating_add(1)).await;
-        let of = format!("the object {name:?} of the container {}", open.name);
+        let object = open.get_object(outbound_timeout(self), &name, start..end.saturating_add(1)).await;
+        let description = format!("the object {name:?} of the container {}", open.name);
         match object {
-            Ok(object) => Ok(Ok(self.resources().push(Incoming { of, object, due })?)),
-            Err(why) => Ok(Err(why)),
+            Ok(object) => Ok(Ok(self.resources().push(Incoming { description, object, deadline })?)),
+            Err(reason) => Ok(Err(reason)),
         }
     }
 
@@ -197,28 +208,28 @@ impl container::HostContainer for State {
         container: Resource<Open>,
         name: String,
         data: Resource<Outgoing>,
-    ) -> Answer<()> {
-        let (open, due) = (self.opened(&container)?, self.stream_due());
+    ) -> HostResult<()> {
+        let (open, deadline) = (self.container_handle(&container)?, self.stream_deadline());
         let value = self.resources().get_mut(&data)?;
-        Ok(check(&name).and_then(|()| value.write_to(&open.container, name, due)))
+        Ok(validate_object_name(&name).and_then(|()| value.start_upload(&open.container, name, deadline)))
     }
 
-    async fn list_objects(&mut self, container: Resource<Open>) -> Answer<Resource<Listing>> {
-        let (open, due) = (self.opened(&container)?, self.stream_due());
-        let of = format!("the container {}", open.name);
-        Ok(Ok(self.resources().push(Listing { of, names: open.container.list(), due })?))
+    async fn list_objects(&mut self, container: Resource<Open>) -> HostResult<Resource<Listing>> {
+        let (open, deadline) = (self.container_handle(&container)?, self.stream_deadline());
+        let description = format!("the container {}", open.name);
+        Ok(Ok(self.resources().push(Listing { description, names: open.container.list(), deadline })?))
     }
 
-    async fn delete_object(&mut self, container: Resource<Open>, name: String) -> Answer<()> {
-        Ok(self.opened(&container)?.delete(patience(self), vec![name]).await)
+    async fn delete_object(&mut self, container: Resource<Open>, name: String) -> HostResult<()> {
+        Ok(self.container_handle(&container)?.delete(outbound_timeout(self), vec![name]).await)
     }
 
-    async fn delete_objects(&mut self, container: Resource<Open>, names: Vec<String>) -> Answer<()> {
-        Ok(self.opened(&container)?.delete(patience(self), names).await)
+    async fn delete_objects(&mut self, container: Resource<Open>, names: Vec<String>) -> HostResult<()> {
+        Ok(self.container_handle(&container)?.delete(outbound_timeout(self), names).await)
     }
 
-    async fn has_object(&mut self, container: Resource<Open>, name: String) -> Answer<bool> {
-        let info = self.opened(&container)?.info_of(patience(self), &name).await;
+    async fn has_object(&mut self, container: Resource<Open>, name: String) -> HostResult<bool> {
+        let info = self.container_handle(&container)?.object_info(outbound_timeout(self), &name).await;
         Ok(info.map(|info| info.is_some()))
     }
 
@@ -226,10 +237,10 @@ impl container::HostContainer for State {
         &mut self,
         container: Resource<Open>,
         name: String,
-    ) -> Answer<types::ObjectMetadata> {
-        let open = self.opened(&container)?;
-        let info = open.info_of(patience(self), &name).await;
-        let info = info.and_then(|info| info.ok_or_else(|| open.has_no(&name)));
+    ) -> HostResult<types::ObjectMetadata> {
+        let open = self.container_handle(&container)?;
+        let info = open.object_info(outbound_timeout(self), &name).await;
+        let info = info.and_then(|info| info.ok_or_else(|| open.not_found_error(&name)));
         Ok(info.map(|ObjectInfo { size_bytes, written }| types::ObjectMetadata {
             name,
             container: open.name,
@@ -238,17 +249,17 @@ impl container::HostContainer for State {
         }))
     }
 
-    async fn clear(&mut self, container: Resource<Open>) -> Answer<()> {
-        let (open, due) = (self.opened(&container)?, Instant::now() + patience(self));
-        let of = format!("the container {}", open.name);
-        let mut listing = Listing { of, names: open.container.list(), due };
+    async fn clear(&mut self, container: Resource<Open>) -> HostResult<()> {
+        let (open, deadline) = (self.container_handle(&container)?, Instant::now() + outbound_timeout(self));
+        let description = format!("the container {}", open.name);
+        let mut listing = Listing { description, names: open.container.list(), deadline };
         loop {
-            let (names, is_last) = match listing.next(limit::DELETED_AT_ONCE_MAX).await {
+            let (names, is_last) = match listing.next_names(limit::DELETED_AT_ONCE_MAX).await {
                 Ok(listed) => listed,
-                Err(why) => return Ok(Err(why)),
+                Err(reason) => return Ok(Err(reason)),
             };
-            let left = due.saturating_duration_since(Instant::now());
-            let deleted = open.delete(left, names).await;
+            let remaining = deadline.saturating_duration_since(Instant::now());
+            let deleted = open.delete(remaining, names).await;
             if is_last || deleted.is_err() {
                 return Ok(deleted);
             }
@@ -266,22 +277,26 @@ impl container::HostStreamObjectNames for State {
         &mut self,
         names: Resource<Listing>,
         len: u64,
-    ) -> Answer<(Vec<String>, bool)> {
-        Ok(self.resources().get_mut(&names)?.next(len).await)
+    ) -> HostResult<(Vec<String>, bool)> {
+        Ok(self.resources().get_mut(&names)?.next_names(len).await)
     }
 
-    async fn skip_stream_object_names(&mut self, names: Resource<Listing>, num: u64) -> Answer<(u64, bool)> {
+    async fn skip_stream_object_names(
+        &mut self,
+        names: Resource<Listing>,
+        num: u64,
+    ) -> HostResult<(u64, bool)> {
         let listing = self.resources().get_mut(&names)?;
         let mut skipped = 0;
         while skipped < num {
-            match listing.next(num - skipped).await {
+            match listing.next_names(num - skipped).await {
                 Ok((names, is_last)) => {
                     skipped += names.len() as u64;
                     if is_last {
                         return Ok(Ok((skipped, true)));
                     }
                 }
-                Err(why) => return Ok(Err(why)),
+                Err(reason) => return Ok(Err(reason)),
             }
         }
         Ok(Ok((skipped, false)))
@@ -305,35 +320,35 @@ impl types::HostOutgoingValue for State {
         &mut self,
         value: Resource<Outgoing>,
     ) -> Result<std::result::Result<Resource<DynOutputStream>, ()>> {
-        let Some(writer) = self.resources().get_mut(&value)?.writer() else { return Ok(Err(())) };
+        let Some(writer) = self.resources().get_mut(&value)?.take_writer() else { return Ok(Err(())) };
         let writer: DynOutputStream = Box::new(writer);
         Ok(Ok(self.resources().push_child(writer, &value)?))
     }
 
-    async fn finish(&mut self, value: Resource<Outgoing>) -> Answer<()> {
+    async fn finish(&mut self, value: Resource<Outgoing>) -> HostResult<()> {
         let value = self.resources().delete(value)?;
-        Ok(value.finish(patience(self)).await)
+        Ok(value.finish(outbound_timeout(self)).await)
     }
 
     async fn drop(&mut self, value: Resource<Outgoing>) -> Result<()> {
         if self.resources().delete(value)?.is_unfinished() {
-            let why = "an object was not written: the value was dropped and not finished";
-            self.service().logs.host(why.to_owned());
+            let reason = "an object was not written: the value was dropped and not finished";
+            self.service().logs.log_host_message(reason.to_owned());
         }
         Ok(())
     }
 }
 
 impl types::HostIncomingValue for State {
-    async fn incoming_value_consume_sync(&mut self, value: Resource<Incoming>) -> Answer<Vec<u8>> {
-        Ok(self.resources().delete(value)?.whole().await)
+    async fn incoming_value_consume_sync(&mut self, value: Resource<Incoming>) -> HostResult<Vec<u8>> {
+        Ok(self.resources().delete(value)?.read_all().await)
     }
 
     async fn incoming_value_consume_async(
         &mut self,
         value: Resource<Incoming>,
-    ) -> Answer<Resource<DynInputStream>> {
-        let reader: DynInputStream = Box::new(self.resources().delete(value)?.reader());
+    ) -> HostResult<Resource<DynInputStream>> {
+        let reader: DynInputStream = Box::new(self.resources().delete(value)?.into_reader());
         Ok(Ok(self.resources().push(reader)?))
     }
 

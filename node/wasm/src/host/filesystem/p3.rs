@@ -1,7 +1,7 @@
-//! Functions of `wasi:filesystem@0.3` that need bounds.
+//! Wraps the `wasi:filesystem@0.3` functions that need resource limits.
 
-use super::turn;
-use super::writer::{Consumer, Target};
+use super::reserve_entries;
+use super::writer::{Consumer, WriteTarget};
 use crate::instance::state::State;
 use rustix::fs::{Dir, FileType};
 use rustix::io::Errno;
@@ -28,9 +28,9 @@ type Outcome<T> = std::result::Result<T, ErrorCode>;
 type Store<'a> = StoreContextMut<'a, State>;
 type Fd = Resource<Descriptor>;
 
-fn told<T>(store: &Accessor<State>, done: FilesystemResult<T>) -> Result<(Outcome<T>,)> {
-    match done {
-        Ok(answer) => Ok((Ok(answer),)),
+fn to_guest_result<T>(store: &Accessor<State>, result: FilesystemResult<T>) -> Result<(Outcome<T>,)> {
+    match result {
+        Ok(value) => Ok((Ok(value),)),
         Err(error) => {
             let code = store.with(|mut store| store.get().filesystem().convert_error_code(error));
             Ok((Err(code?),))
@@ -38,19 +38,20 @@ fn told<T>(store: &Accessor<State>, done: FilesystemResult<T>) -> Result<(Outcom
     }
 }
 
-/// Links a function that gives so many names more to a folder, and else does what it did.
-macro_rules! names {
+/// Links a function that may create `$names` directory entries. The wrapper reserves capacity for them, then
+/// calls the original function.
+macro_rules! link_with_entry_limit {
     ($linker:ident, $name:literal, $names:literal, $method:ident($($arg:ident: $type:ty),*)) => {
         $linker.func_wrap_concurrent($name, |store: &Accessor<State>, (fd, $($arg),*): (Fd, $($type),*)| {
             Box::pin(async move {
-                let scratch = store.with(|mut store| store.get().scratch(&fd))?;
-                let _turn = match turn(scratch, $names).await {
+                let scratch = store.with(|mut store| store.get().scratch_for(&fd))?;
+                let _turn = match reserve_entries(scratch, $names).await {
                     Ok(turn) => turn,
                     Err(error) => return Ok((Err(error.into()),)),
                 };
                 let files = store.with_getter::<WasiFilesystem>(State::filesystem);
                 let done = WasiFilesystem::$method(&files, fd, $($arg),*).await;
-                told(store, done)
+                to_guest_result(store, done)
             })
         })?;
     };
@@ -59,39 +60,39 @@ macro_rules! names {
 pub(super) fn add_to_linker(linker: &mut Linker<State>) -> Result<()> {
     let mut preopens = linker.instance(PREOPENS)?;
     preopens.func_wrap_async("get-directories", |mut store: Store<'_>, (): ()| {
-        Box::new(async move { Ok((store.data_mut().directories().await?,)) })
+        Box::new(async move { Ok((store.data_mut().preopened_dirs().await?,)) })
     })?;
     let mut types = linker.instance(TYPES)?;
-    names!(types, "[method]descriptor.create-directory-at", 1, create_directory_at(path: String));
-    names!(types, "[method]descriptor.symlink-at", 1, symlink_at(to: String, path: String));
-    names!(
+    link_with_entry_limit!(types, "[method]descriptor.create-directory-at", 1, create_directory_at(path: String));
+    link_with_entry_limit!(types, "[method]descriptor.symlink-at", 1, symlink_at(to: String, path: String));
+    link_with_entry_limit!(
         types,
         "[method]descriptor.link-at",
         1,
         link_at(flags: PathFlags, path: String, folder: Fd, new: String)
     );
-    names!(types, "[method]descriptor.rename-at", 0, rename_at(path: String, folder: Fd, new: String));
+    link_with_entry_limit!(types, "[method]descriptor.rename-at", 0, rename_at(path: String, folder: Fd, new: String));
     types.func_wrap_concurrent("[method]descriptor.open-at", |store: &Accessor<State>, arguments| {
         let (fd, follow, path, open, flags): (Fd, PathFlags, String, OpenFlags, DescriptorFlags) = arguments;
         Box::pin(async move {
-            let scratch = store.with(|mut store| store.get().scratch(&fd))?;
-            let _turn = match turn(scratch, open.contains(OpenFlags::CREATE).into()).await {
+            let scratch = store.with(|mut store| store.get().scratch_for(&fd))?;
+            let _permit = match reserve_entries(scratch, open.contains(OpenFlags::CREATE).into()).await {
                 Ok(turn) => turn,
                 Err(error) => return Ok((Err(error.into()),)),
             };
             let files = store.with_getter::<WasiFilesystem>(State::filesystem);
             match WasiFilesystem::open_at(&files, fd, follow, path, open, flags).await {
                 Ok(opened) => {
-                    let opened = store.with(|mut store| store.get().admit_file(opened))?;
+                    let opened = store.with(|mut store| store.get().track_open_file(opened))?;
                     Ok((opened.map_err(ErrorCode::from),))
                 }
-                refused => told(store, refused),
+                refused => to_guest_result(store, refused),
             }
         })
     })?;
     types.func_wrap("[method]descriptor.write-via-stream", |store: Store<'_>, arguments| {
-        let (fd, bytes, at): (Fd, StreamReader<u8>, u64) = arguments;
-        Ok((write(store, &fd, bytes, Some(at))?,))
+        let (fd, bytes, offset): (Fd, StreamReader<u8>, u64) = arguments;
+        Ok((write(store, &fd, bytes, Some(offset))?,))
     })?;
     types.func_wrap("[method]descriptor.append-via-stream", |store: Store<'_>, arguments| {
         let (fd, bytes): (Fd, StreamReader<u8>) = arguments;
@@ -99,7 +100,7 @@ pub(super) fn add_to_linker(linker: &mut Linker<State>) -> Result<()> {
     })?;
     types.func_wrap_async("[method]descriptor.read-directory", |mut store: Store<'_>, (fd,): (Fd,)| {
         Box::new(async move {
-            let listed = store.data_mut().list(&fd).await?;
+            let listed = store.data_mut().list_directory(&fd).await?;
             let (list, result) = match listed {
                 Ok(list) => (StreamReader::new(&mut store, list)?, Ok(())),
                 Err(error) => (StreamReader::new(&mut store, Vec::new())?, Err(ErrorCode::from(error))),
@@ -116,31 +117,32 @@ pub(super) fn add_to_linker(linker: &mut Linker<State>) -> Result<()> {
     Ok(())
 }
 
-/// Writes a stream to a file, and tells the guest what came of it.
+/// Writes a stream to a file, and returns a future through which the guest receives the result.
 fn write(
     mut store: Store<'_>,
     fd: &Fd,
     mut bytes: StreamReader<u8>,
-    at: Option<u64>,
+    offset: Option<u64>,
 ) -> Result<FutureReader<Outcome<()>>> {
-    let (told, result) = oneshot::channel();
-    match store.data_mut().writable(fd)? {
-        Ok(file) => bytes.pipe(&mut store, Consumer::new(Target::new(file, at), told))?,
+    let (result_sender, result) = oneshot::channel();
+    match store.data_mut().writable_file(fd)? {
+        Ok(file) => bytes.pipe(&mut store, Consumer::new(WriteTarget::new(file, offset), result_sender))?,
         Err(error) => {
             bytes.close(&mut store)?;
-            let _ = told.send(Err(error.into()));
+            let _ = result_sender.send(Err(error.into()));
         }
     }
     FutureReader::new(&mut store, result)
 }
 
-/// What is in a folder, read at once: a thread that waits for the guest would be one less for all others.
-struct List {
+/// A directory listing that is read into memory up front, so that no shared thread is blocked waiting for the
+/// guest.
+struct DirListing {
     entries: std::vec::IntoIter<DirectoryEntry>,
-    _place: OwnedSemaphorePermit,
+    _permit: OwnedSemaphorePermit,
 }
 
-impl<D> StreamProducer<D> for List {
+impl<D> StreamProducer<D> for DirListing {
     type Item = DirectoryEntry;
     type Buffer = Option<DirectoryEntry>;
 
@@ -151,7 +153,7 @@ impl<D> StreamProducer<D> for List {
         mut to: Destination<'a, DirectoryEntry, Option<DirectoryEntry>>,
         _finish: bool,
     ) -> Poll<Result<StreamResult>> {
-        // Somebody only asks whether there is more.
+        // A zero-length read only checks for readiness.
         if to.remaining(&mut store) == Some(0) {
             return Poll::Ready(Ok(StreamResult::Completed));
         }
@@ -166,21 +168,23 @@ impl<D> StreamProducer<D> for List {
 }
 
 impl State {
-    async fn list(&mut self, fd: &Fd) -> Result<io::Result<List>> {
+    async fn list_directory(&mut self, fd: &Fd) -> Result<io::Result<DirListing>> {
         let (table, files) = self.files();
         let Descriptor::Dir(dir) = table.get(fd)? else { return Ok(Err(Errno::NOTDIR.into())) };
-        let place = files.as_ref().and_then(|files| Arc::clone(&files.lists_async).try_acquire_owned().ok());
-        let Some(place) = place else { return Ok(Err(Errno::NOMEM.into())) };
+        let permit =
+            files.as_ref().and_then(|files| Arc::clone(&files.p3_listing_permits).try_acquire_owned().ok());
+        let Some(permit) = permit else { return Ok(Err(Errno::NOMEM.into())) };
         let dir = Arc::clone(&dir.dir);
-        let entries = tokio::task::spawn_blocking(move || Dir::read_from(&*dir)?.map(entry).collect());
+        let entries =
+            tokio::task::spawn_blocking(move || Dir::read_from(&*dir)?.map(to_guest_entry).collect());
         let entries: io::Result<Vec<Option<DirectoryEntry>>> = entries.await?;
         let entries = entries.map(|entries| entries.into_iter().flatten().collect::<Vec<_>>().into_iter());
-        Ok(entries.map(|entries| List { entries, _place: place }))
+        Ok(entries.map(|entries| DirListing { entries, _permit: permit }))
     }
 }
 
-/// An entry as guests see it: without those for the folder itself and the one around it.
-fn entry(entry: rustix::io::Result<rustix::fs::DirEntry>) -> io::Result<Option<DirectoryEntry>> {
+/// Converts a directory entry to its WASI form. Returns `None` for `.` and `..`.
+fn to_guest_entry(entry: rustix::io::Result<rustix::fs::DirEntry>) -> io::Result<Option<DirectoryEntry>> {
     let entry = entry?;
     let name = entry.file_name().to_str().map_err(|_| Errno::ILSEQ)?;
     let type_ = match entry.file_type() {

@@ -1,4 +1,4 @@
-//! Streams by which guests write files of scratch folders.
+//! Streams through which guests write files in scratch directories.
 
 use crate::files::scratch::Scratch;
 use crate::limit;
@@ -15,55 +15,56 @@ use wasmtime_wasi::p2::{OutputStream, Pollable, StreamError, StreamResult};
 use wasmtime_wasi::p3::bindings::filesystem::types::ErrorCode;
 use wasmtime_wasi::runtime::{AbortOnDropJoinHandle, spawn};
 
-/// Where a stream writes.
-pub(super) struct Target {
+/// The file and offset that a stream writes to.
+pub(super) struct WriteTarget {
     scratch: Arc<Scratch>,
     file: Arc<File>,
-    /// None for the end of the file.
-    at: Option<u64>,
+    /// Offset of the next write, or `None` to append.
+    offset: Option<u64>,
 }
 
-type Write = AbortOnDropJoinHandle<io::Result<()>>;
+type WriteTask = AbortOnDropJoinHandle<io::Result<()>>;
 
-impl Target {
-    pub(super) fn new((scratch, file): (Arc<Scratch>, Arc<File>), at: Option<u64>) -> Self {
-        Self { scratch, file, at }
+impl WriteTarget {
+    pub(super) fn new((scratch, file): (Arc<Scratch>, Arc<File>), offset: Option<u64>) -> Self {
+        Self { scratch, file, offset }
     }
 
     fn write(&mut self, bytes: Bytes) -> impl Future<Output = io::Result<()>> + Send + use<> {
-        let (at, len) = (self.at, bytes.len() as u64);
-        self.at = at.map(|at| at.saturating_add(len));
-        Arc::clone(&self.scratch).write(Arc::clone(&self.file), at, bytes)
+        let (offset, len) = (self.offset, bytes.len() as u64);
+        self.offset = offset.map(|offset| offset.saturating_add(len));
+        Arc::clone(&self.scratch).write(Arc::clone(&self.file), offset, bytes)
     }
 }
 
-/// A stream of WASI 0.2.
+/// A WASI 0.2 output stream that writes to a file.
 pub(super) struct Writer {
-    target: Target,
+    target: WriteTarget,
     state: State,
 }
 
 enum State {
     Ready,
-    Busy(Write),
+    Busy(WriteTask),
     Failed(io::Error),
     Closed,
 }
 
 impl Writer {
-    pub(super) fn new(target: Target) -> Self {
+    pub(super) fn new(target: WriteTarget) -> Self {
         Self { target, state: State::Ready }
     }
 
-    /// How much may be written now. An error is told once.
-    fn room(&mut self) -> StreamResult<usize> {
+    /// Returns the number of bytes that may be written. An error is reported once, and then the stream is
+    /// closed.
+    fn write_capacity(&mut self) -> StreamResult<usize> {
         match std::mem::replace(&mut self.state, State::Closed) {
             State::Failed(error) => Err(StreamError::LastOperationFailed(error.into())),
             State::Closed => Err(StreamError::Closed),
             state => {
-                let room = if matches!(state, State::Ready) { limit::WRITTEN_AT_ONCE_MAX } else { 0 };
+                let capacity = if matches!(state, State::Ready) { limit::WRITTEN_AT_ONCE_MAX } else { 0 };
                 self.state = state;
-                Ok(room)
+                Ok(capacity)
             }
         }
     }
@@ -81,58 +82,58 @@ impl Pollable for Writer {
 #[wasmtime_wasi::async_trait]
 impl OutputStream for Writer {
     fn write(&mut self, bytes: Bytes) -> StreamResult<()> {
-        if bytes.len() > self.room()? {
-            return Err(StreamError::trap("it wrote more than it was allowed"));
+        if bytes.len() > self.write_capacity()? {
+            return Err(StreamError::trap("the guest wrote more bytes than check-write permitted"));
         }
         self.state = State::Busy(spawn(self.target.write(bytes)));
         Ok(())
     }
 
-    /// What most guests call: without a task of its own.
+    /// Writes without spawning a task, because most guests use this method.
     async fn blocking_write_and_flush(&mut self, bytes: Bytes) -> StreamResult<()> {
         self.ready().await;
-        self.room()?;
+        self.write_capacity()?;
         self.state = self.target.write(bytes).await.map_or_else(State::Failed, |()| State::Ready);
-        self.room().map(drop)
+        self.write_capacity().map(drop)
     }
 
     fn flush(&mut self) -> StreamResult<()> {
-        self.room().map(drop)
+        self.write_capacity().map(drop)
     }
 
     fn check_write(&mut self) -> StreamResult<usize> {
-        self.room()
+        self.write_capacity()
     }
 
-    /// What was written before the stream is dropped is in the file.
+    /// Waits for the pending write, so that all data written before the stream is dropped reaches the file.
     async fn cancel(&mut self) {
         self.ready().await;
     }
 }
 
-/// Reads a stream of WASI 0.3 into a file.
+/// Copies a WASI 0.3 stream into a file.
 pub(super) struct Consumer {
-    target: Target,
-    write: Option<(usize, Write)>,
+    target: WriteTarget,
+    pending_write: Option<(usize, WriteTask)>,
     result: Option<oneshot::Sender<Result<(), ErrorCode>>>,
 }
 
 impl Consumer {
-    pub(super) fn new(target: Target, result: oneshot::Sender<Result<(), ErrorCode>>) -> Self {
-        Self { target, write: None, result: Some(result) }
+    pub(super) fn new(target: WriteTarget, result: oneshot::Sender<Result<(), ErrorCode>>) -> Self {
+        Self { target, pending_write: None, result: Some(result) }
     }
 
-    fn tell(&mut self, result: Result<(), ErrorCode>) {
-        if let Some(told) = self.result.take() {
-            // The guest need not wait for it.
-            let _ = told.send(result);
+    fn send_result(&mut self, result: Result<(), ErrorCode>) {
+        if let Some(sender) = self.result.take() {
+            // The guest may have dropped the receiver.
+            let _ = sender.send(result);
         }
     }
 }
 
 impl Drop for Consumer {
     fn drop(&mut self) {
-        self.tell(Ok(()));
+        self.send_result(Ok(()));
     }
 }
 
@@ -149,20 +150,20 @@ impl<D> StreamConsumer<D> for Consumer {
         let this = self.get_mut();
         let mut source = source.as_direct(store);
         let target = &mut this.target;
-        let (taken, write) = this.write.get_or_insert_with(|| {
+        let (len, write) = this.pending_write.get_or_insert_with(|| {
             let bytes = source.remaining();
-            let taken = bytes.len().min(limit::WRITTEN_AT_ONCE_MAX);
-            (taken, spawn(target.write(Bytes::copy_from_slice(&bytes[..taken]))))
+            let len = bytes.len().min(limit::WRITTEN_AT_ONCE_MAX);
+            (len, spawn(target.write(Bytes::copy_from_slice(&bytes[..len]))))
         });
-        let (taken, written) = (*taken, ready!(Pin::new(write).poll(cx)));
-        this.write = None;
+        let (len, written) = (*len, ready!(Pin::new(write).poll(cx)));
+        this.pending_write = None;
         Poll::Ready(Ok(match written {
             Ok(()) => {
-                source.mark_read(taken);
+                source.mark_read(len);
                 Consumed::Completed
             }
             Err(error) => {
-                this.tell(Err(error.into()));
+                this.send_result(Err(error.into()));
                 Consumed::Dropped
             }
         }))

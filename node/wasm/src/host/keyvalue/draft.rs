@@ -1,6 +1,6 @@
-//! `wasi:keyvalue@0.2.0-draft`.
+//! Implements `wasi:keyvalue@0.2.0-draft`.
 
-use super::{Answer, Bucket, Error};
+use super::{Bucket, Error, StoreResult};
 use crate::instance::state::State;
 use generated::wasi::keyvalue::{atomics, batch, store};
 use wasmtime::Result;
@@ -23,41 +23,41 @@ pub(super) fn add_to_linker(linker: &mut Linker<State>) -> Result<()> {
 }
 
 impl store::Host for State {
-    async fn open(&mut self, identifier: String) -> Answer<Resource<Bucket>> {
+    async fn open(&mut self, identifier: String) -> StoreResult<Resource<Bucket>> {
         self.open_store(&identifier)
     }
 
     fn convert_error(&mut self, error: Error) -> Result<store::Error> {
         Ok(match error {
             Error::NoSuchStore => store::Error::NoSuchStore,
-            Error::Other(why) => store::Error::Other(why),
+            Error::Other(message) => store::Error::Other(message),
         })
     }
 }
 
 impl store::HostBucket for State {
-    async fn get(&mut self, bucket: Resource<Bucket>, key: String) -> Answer<Option<Vec<u8>>> {
-        self.value_of(&bucket, key).await
+    async fn get(&mut self, bucket: Resource<Bucket>, key: String) -> StoreResult<Option<Vec<u8>>> {
+        self.read_value(&bucket, key).await
     }
 
-    async fn set(&mut self, bucket: Resource<Bucket>, key: String, value: Vec<u8>) -> Answer<()> {
-        self.change(&bucket, [(key, Some(value))]).await
+    async fn set(&mut self, bucket: Resource<Bucket>, key: String, value: Vec<u8>) -> StoreResult<()> {
+        self.apply_changes(&bucket, [(key, Some(value))]).await
     }
 
-    async fn delete(&mut self, bucket: Resource<Bucket>, key: String) -> Answer<()> {
-        self.change(&bucket, [(key, None)]).await
+    async fn delete(&mut self, bucket: Resource<Bucket>, key: String) -> StoreResult<()> {
+        self.apply_changes(&bucket, [(key, None)]).await
     }
 
-    async fn exists(&mut self, bucket: Resource<Bucket>, key: String) -> Answer<bool> {
-        Ok(self.value_of(&bucket, key).await?.is_some())
+    async fn exists(&mut self, bucket: Resource<Bucket>, key: String) -> StoreResult<bool> {
+        Ok(self.read_value(&bucket, key).await?.is_some())
     }
 
     async fn list_keys(
         &mut self,
         bucket: Resource<Bucket>,
         cursor: Option<u64>,
-    ) -> Answer<store::KeyResponse> {
-        let (keys, cursor) = self.keys_of(&bucket, cursor).await?;
+    ) -> StoreResult<store::KeyResponse> {
+        let (keys, cursor) = self.read_key_page(&bucket, cursor).await?;
         Ok(store::KeyResponse { keys, cursor })
     }
 
@@ -68,11 +68,12 @@ impl store::HostBucket for State {
 }
 
 impl atomics::Host for State {
-    async fn increment(&mut self, bucket: Resource<Bucket>, key: String, delta: u64) -> Answer<u64> {
-        let (store, within) = self.store_of(&bucket)?;
-        let delta = i64::try_from(delta).map_err(|_| format!("{delta} is more than can be added at once"))?;
-        let sum = store.add(key, delta, within).await?;
-        Ok(u64::try_from(sum).map_err(|_| format!("the number is {sum}, which this interface cannot say"))?)
+    async fn increment(&mut self, bucket: Resource<Bucket>, key: String, delta: u64) -> StoreResult<u64> {
+        let (store, timeout) = self.store_and_timeout(&bucket)?;
+        let delta = i64::try_from(delta).map_err(|_| format!("the increment {delta} is too large"))?;
+        let sum = store.add(key, delta, timeout).await?;
+        Ok(u64::try_from(sum)
+            .map_err(|_| format!("the counter is {sum}, which this interface cannot represent"))?)
     }
 }
 
@@ -81,15 +82,19 @@ impl batch::Host for State {
         &mut self,
         bucket: Resource<Bucket>,
         keys: Vec<String>,
-    ) -> Answer<Vec<Option<(String, Vec<u8>)>>> {
-        self.values_of(&bucket, keys).await
+    ) -> StoreResult<Vec<Option<(String, Vec<u8>)>>> {
+        self.read_entries(&bucket, keys).await
     }
 
-    async fn set_many(&mut self, bucket: Resource<Bucket>, entries: Vec<(String, Vec<u8>)>) -> Answer<()> {
-        self.change(&bucket, entries.into_iter().map(|(key, value)| (key, Some(value)))).await
+    async fn set_many(
+        &mut self,
+        bucket: Resource<Bucket>,
+        entries: Vec<(String, Vec<u8>)>,
+    ) -> StoreResult<()> {
+        self.apply_changes(&bucket, entries.into_iter().map(|(key, value)| (key, Some(value)))).await
     }
 
-    async fn delete_many(&mut self, bucket: Resource<Bucket>, keys: Vec<String>) -> Answer<()> {
-        self.change(&bucket, keys.into_iter().map(|key| (key, None))).await
+    async fn delete_many(&mut self, bucket: Resource<Bucket>, keys: Vec<String>) -> StoreResult<()> {
+        self.apply_changes(&bucket, keys.into_iter().map(|key| (key, None))).await
     }
 }

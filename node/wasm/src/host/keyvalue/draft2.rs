@@ -1,6 +1,6 @@
-//! `wasi:keyvalue@0.2.0-draft2`: cursors are text, numbers have a sign, and there is compare-and-swap.
+//! Implements `wasi:keyvalue@0.2.0-draft2`, which has string cursors, signed counters and compare-and-swap.
 
-use super::{Answer, Bucket, Error};
+use super::{Bucket, Error, StoreResult};
 use crate::instance::state::State;
 use generated::wasi::keyvalue::{atomics, batch, store};
 use wasmtime::component::types::ComponentItem;
@@ -20,32 +20,32 @@ mod generated {
     });
 }
 
-/// A value that shall be replaced if it is still there.
+/// A pending compare-and-swap operation: a key and the value that it is expected to have.
 pub struct Swap {
     store: std::sync::Arc<dyn crate::providers::keyvalue::Store>,
     key: String,
-    was: Option<Vec<u8>>,
+    expected: Option<Vec<u8>>,
 }
 
 impl Swap {
     fn bytes(&self) -> usize {
-        self.key.len() + self.was.as_ref().map_or(0, Vec::len)
+        self.key.len() + self.expected.as_ref().map_or(0, Vec::len)
     }
 }
 
 impl State {
-    fn keep_swap(&mut self, swap: Swap) -> std::result::Result<Resource<Swap>, String> {
+    fn insert_swap(&mut self, swap: Swap) -> std::result::Result<Resource<Swap>, String> {
         let bytes = swap.bytes();
-        self.swaps().take(bytes)?;
+        self.swap_bytes().reserve(bytes)?;
         self.resources().push(swap).map_err(|e| {
-            self.swaps().free(bytes);
+            self.swap_bytes().release(bytes);
             e.to_string()
         })
     }
 
-    fn end_swap(&mut self, cas: Resource<Swap>) -> Result<Swap> {
+    fn remove_swap(&mut self, cas: Resource<Swap>) -> Result<Swap> {
         let swap = self.resources().delete(cas)?;
-        self.swaps().free(swap.bytes());
+        self.swap_bytes().release(swap.bytes());
         Ok(swap)
     }
 }
@@ -59,8 +59,8 @@ pub(super) fn add_to_linker(linker: &mut Linker<State>) -> Result<()> {
 const BATCH: &str = "wasi:keyvalue/batch@0.2.0-draft2";
 const GET_MANY: &str = "get-many";
 
-/// Whether a component imports `get-many` as Spin declares it under the same version: it returns each key with an
-/// optional value, where the standard returns optional pairs.
+/// Returns whether a component imports Spin's variant of `get-many`, which has the same version as the
+/// standard one. It returns each key with an optional value, whereas the standard returns optional pairs.
 pub(crate) fn imports_spin_get_many(component: &Component, engine: &Engine) -> bool {
     let element = || {
         let imports = component.component_type();
@@ -77,17 +77,17 @@ pub(crate) fn imports_spin_get_many(component: &Component, engine: &Engine) -> b
     matches!(element(), Some(Type::Tuple(_)))
 }
 
-/// Replaces `get-many` by Spin's form.
+/// Replaces `get-many` with Spin's variant.
 pub(crate) fn link_spin_get_many(linker: &mut Linker<State>) -> Result<()> {
     linker.allow_shadowing(true);
-    // Opening an instance again empties it.
+    // Reopening a linker instance clears it, so all of its functions must be defined again.
     let mut batch = linker.instance(BATCH)?;
     type Context<'a> = StoreContextMut<'a, State>;
     batch.func_wrap_async(
         GET_MANY,
         |mut store: Context<'_>, (bucket, keys): (Resource<Bucket>, Vec<String>)| {
             Box::new(async move {
-                let pairs = store.data_mut().pairs_of(&bucket, keys).await;
+                let pairs = store.data_mut().read_pairs(&bucket, keys).await;
                 Ok((pairs.map_err(store::Error::from),))
             })
         },
@@ -105,7 +105,7 @@ pub(crate) fn link_spin_get_many(linker: &mut Linker<State>) -> Result<()> {
 }
 
 impl store::Host for State {
-    async fn open(&mut self, identifier: String) -> Answer<Resource<Bucket>> {
+    async fn open(&mut self, identifier: String) -> StoreResult<Resource<Bucket>> {
         self.open_store(&identifier)
     }
 
@@ -118,36 +118,36 @@ impl From<Error> for store::Error {
     fn from(error: Error) -> Self {
         match error {
             Error::NoSuchStore => Self::NoSuchStore,
-            Error::Other(why) => Self::Other(why),
+            Error::Other(message) => Self::Other(message),
         }
     }
 }
 
 impl store::HostBucket for State {
-    async fn get(&mut self, bucket: Resource<Bucket>, key: String) -> Answer<Option<Vec<u8>>> {
-        self.value_of(&bucket, key).await
+    async fn get(&mut self, bucket: Resource<Bucket>, key: String) -> StoreResult<Option<Vec<u8>>> {
+        self.read_value(&bucket, key).await
     }
 
-    async fn set(&mut self, bucket: Resource<Bucket>, key: String, value: Vec<u8>) -> Answer<()> {
-        self.change(&bucket, [(key, Some(value))]).await
+    async fn set(&mut self, bucket: Resource<Bucket>, key: String, value: Vec<u8>) -> StoreResult<()> {
+        self.apply_changes(&bucket, [(key, Some(value))]).await
     }
 
-    async fn delete(&mut self, bucket: Resource<Bucket>, key: String) -> Answer<()> {
-        self.change(&bucket, [(key, None)]).await
+    async fn delete(&mut self, bucket: Resource<Bucket>, key: String) -> StoreResult<()> {
+        self.apply_changes(&bucket, [(key, None)]).await
     }
 
-    async fn exists(&mut self, bucket: Resource<Bucket>, key: String) -> Answer<bool> {
-        Ok(self.value_of(&bucket, key).await?.is_some())
+    async fn exists(&mut self, bucket: Resource<Bucket>, key: String) -> StoreResult<bool> {
+        Ok(self.read_value(&bucket, key).await?.is_some())
     }
 
     async fn list_keys(
         &mut self,
         bucket: Resource<Bucket>,
         cursor: Option<String>,
-    ) -> Answer<store::KeyResponse> {
-        let from =
-            cursor.map(|text| text.parse().map_err(|_| format!("{text:?} is no cursor of this store")));
-        let (keys, cursor) = self.keys_of(&bucket, from.transpose()?).await?;
+    ) -> StoreResult<store::KeyResponse> {
+        let from = cursor
+            .map(|text| text.parse().map_err(|_| format!("{text:?} is not a valid cursor for this store")));
+        let (keys, cursor) = self.read_key_page(&bucket, from.transpose()?).await?;
         Ok(store::KeyResponse { keys, cursor: cursor.map(|cursor| cursor.to_string()) })
     }
 
@@ -158,9 +158,9 @@ impl store::HostBucket for State {
 }
 
 impl atomics::Host for State {
-    async fn increment(&mut self, bucket: Resource<Bucket>, key: String, delta: i64) -> Answer<i64> {
-        let (store, within) = self.store_of(&bucket)?;
-        Ok(store.add(key, delta, within).await?)
+    async fn increment(&mut self, bucket: Resource<Bucket>, key: String, delta: i64) -> StoreResult<i64> {
+        let (store, timeout) = self.store_and_timeout(&bucket)?;
+        Ok(store.add(key, delta, timeout).await?)
     }
 
     async fn swap(
@@ -168,41 +168,41 @@ impl atomics::Host for State {
         cas: Resource<Swap>,
         value: Vec<u8>,
     ) -> Result<std::result::Result<(), atomics::CasError>> {
-        let within = crate::instance::state::patience(self);
-        let Swap { store, key, was } = self.end_swap(cas)?;
-        let failed = |why: String| Ok(Err(atomics::CasError::StoreError(store::Error::Other(why))));
-        match store.swap(key.clone(), was, value, within).await {
+        let timeout = crate::instance::state::outbound_timeout(self);
+        let Swap { store, key, expected } = self.remove_swap(cas)?;
+        let failed = |message: String| Ok(Err(atomics::CasError::StoreError(store::Error::Other(message))));
+        match store.swap(key.clone(), expected, value, timeout).await {
             Ok(true) => return Ok(Ok(())),
             Ok(false) => {}
-            Err(why) => return failed(why),
+            Err(message) => return failed(message),
         }
-        match store.get(vec![key.clone()], within).await {
-            Ok(mut now) => {
-                let was = now.pop().flatten();
-                match self.keep_swap(Swap { store, key, was }) {
+        match store.get(vec![key.clone()], timeout).await {
+            Ok(mut current) => {
+                let expected = current.pop().flatten();
+                match self.insert_swap(Swap { store, key, expected }) {
                     Ok(next) => Ok(Err(atomics::CasError::CasFailed(next))),
-                    Err(why) => failed(why),
+                    Err(message) => failed(message),
                 }
             }
-            Err(why) => failed(why),
+            Err(message) => failed(message),
         }
     }
 }
 
 impl atomics::HostCas for State {
-    async fn new(&mut self, bucket: Resource<Bucket>, key: String) -> Answer<Resource<Swap>> {
-        let was = self.value_of(&bucket, key.clone()).await?;
-        let (store, _) = self.store_of(&bucket)?;
-        Ok(self.keep_swap(Swap { store, key, was })?)
+    async fn new(&mut self, bucket: Resource<Bucket>, key: String) -> StoreResult<Resource<Swap>> {
+        let expected = self.read_value(&bucket, key.clone()).await?;
+        let (store, _) = self.store_and_timeout(&bucket)?;
+        Ok(self.insert_swap(Swap { store, key, expected })?)
     }
 
-    async fn current(&mut self, cas: Resource<Swap>) -> Answer<Option<Vec<u8>>> {
+    async fn current(&mut self, cas: Resource<Swap>) -> StoreResult<Option<Vec<u8>>> {
         let swap = self.resources().get(&cas).map_err(|e| Error::Other(e.to_string()))?;
-        Ok(swap.was.clone())
+        Ok(swap.expected.clone())
     }
 
     async fn drop(&mut self, cas: Resource<Swap>) -> Result<()> {
-        self.end_swap(cas)?;
+        self.remove_swap(cas)?;
         Ok(())
     }
 }
@@ -212,15 +212,19 @@ impl batch::Host for State {
         &mut self,
         bucket: Resource<Bucket>,
         keys: Vec<String>,
-    ) -> Answer<Vec<Option<(String, Vec<u8>)>>> {
-        self.values_of(&bucket, keys).await
+    ) -> StoreResult<Vec<Option<(String, Vec<u8>)>>> {
+        self.read_entries(&bucket, keys).await
     }
 
-    async fn set_many(&mut self, bucket: Resource<Bucket>, entries: Vec<(String, Vec<u8>)>) -> Answer<()> {
-        self.change(&bucket, entries.into_iter().map(|(key, value)| (key, Some(value)))).await
+    async fn set_many(
+        &mut self,
+        bucket: Resource<Bucket>,
+        entries: Vec<(String, Vec<u8>)>,
+    ) -> StoreResult<()> {
+        self.apply_changes(&bucket, entries.into_iter().map(|(key, value)| (key, Some(value)))).await
     }
 
-    async fn delete_many(&mut self, bucket: Resource<Bucket>, keys: Vec<String>) -> Answer<()> {
-        self.change(&bucket, keys.into_iter().map(|key| (key, None))).await
+    async fn delete_many(&mut self, bucket: Resource<Bucket>, keys: Vec<String>) -> StoreResult<()> {
+        self.apply_changes(&bucket, keys.into_iter().map(|key| (key, None))).await
     }
 }

@@ -1,6 +1,6 @@
-//! What components publish by `wasmcloud:messaging/consumer@0.2` and `orbweave:mesh/messages`.
+//! Host implementation of `wasmcloud:messaging/consumer@0.2` and `orbweave:mesh/messages`.
 
-use crate::instance::state::{State, patience};
+use crate::instance::state::{State, outbound_timeout};
 use crate::providers::messaging::{Message, Urgency};
 use generated::orbweave::mesh::messages;
 use generated::wasmcloud::messaging::{consumer, types};
@@ -25,8 +25,8 @@ pub(crate) mod generated {
     });
 }
 
-/// An answer of the component's interface.
-type Answer<T> = Result<std::result::Result<T, String>>;
+/// Result of a host function. The outer error traps the guest; the inner error is returned to it.
+type HostResult<T> = Result<std::result::Result<T, String>>;
 
 pub(super) fn add_to_linker(linker: &mut Linker<State>) -> Result<()> {
     consumer::add_to_linker::<State, HasSelf<State>>(linker, |state| state)?;
@@ -41,24 +41,24 @@ impl consumer::Host for State {
         subject: String,
         body: Vec<u8>,
         timeout_ms: u32,
-    ) -> Answer<types::BrokerMessage> {
-        // Whoever asks needs time to hear that there is no answer.
-        let within = Duration::from_millis(timeout_ms.into()).min(patience(self));
-        let answered = match self.messaging() {
-            Ok(messaging) => messaging.request(subject, body, within).await,
+    ) -> HostResult<types::BrokerMessage> {
+        // Leave the guest time to handle a timeout.
+        let timeout = Duration::from_millis(timeout_ms.into()).min(outbound_timeout(self));
+        let reply = match self.messaging() {
+            Ok(messaging) => messaging.request(subject, body, timeout).await,
             Err(error) => Err(error),
         };
-        Ok(answered.map(types::BrokerMessage::from).map_err(|error| error.to_string()))
+        Ok(reply.map(types::BrokerMessage::from).map_err(|error| error.to_string()))
     }
 
-    async fn publish(&mut self, message: types::BrokerMessage) -> Answer<()> {
+    async fn publish(&mut self, message: types::BrokerMessage) -> HostResult<()> {
         Ok(self.publish_message(message.into(), Urgency::default(), None).await.map(drop))
     }
 }
 
 impl messages::Host for State {
     async fn message_id(&mut self) -> Result<Option<String>> {
-        Ok(self.handled_message().map(str::to_owned))
+        Ok(self.current_message_id().map(str::to_owned))
     }
 
     async fn publish(
@@ -67,7 +67,7 @@ impl messages::Host for State {
         body: Vec<u8>,
         urgency: messages::Urgency,
         lifetime_ms: Option<u64>,
-    ) -> Answer<String> {
+    ) -> HostResult<String> {
         let urgency = match urgency {
             messages::Urgency::Bulk => Urgency::Bulk,
             messages::Urgency::Normal => Urgency::Normal,

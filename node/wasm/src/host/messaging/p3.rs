@@ -1,7 +1,7 @@
-//! What components publish by `wasmcloud:messaging/consumer@0.3`: many messages at once, each of
-//! which is written to a stream.
+//! Host implementation of `wasmcloud:messaging/consumer@0.3`, which publishes messages concurrently and takes
+//! each body as a stream.
 
-use crate::instance::state::{State, patience};
+use crate::instance::state::{State, outbound_timeout};
 use crate::limit;
 use crate::providers::messaging::{Message, Messaging, MessagingError, Urgency};
 use generated::wasmcloud::messaging::consumer;
@@ -23,15 +23,15 @@ pub(crate) mod generated {
     });
 }
 
-/// Gives the functions their state.
+/// Marker type that gives the host functions access to `State`.
 struct Consumer;
 
 impl HasData for Consumer {
     type Data<'a> = &'a mut State;
 }
 
-/// An answer of the component's interface.
-type Answer<T> = Result<std::result::Result<T, Error>>;
+/// Result of a host function. The outer error traps the guest; the inner error is returned to it.
+type HostResult<T> = Result<std::result::Result<T, Error>>;
 
 pub(super) fn add_to_linker(linker: &mut Linker<State>) -> Result<()> {
     consumer::add_to_linker::<State, Consumer>(linker, |state| state)
@@ -46,34 +46,34 @@ impl<T: Send + 'static> consumer::HostWithStore<T> for Consumer {
         subject: String,
         body: StreamReader<u8>,
         timeout_ms: Option<u32>,
-    ) -> Answer<BrokerMessage> {
-        let outgoing = match read(store, body).await? {
+    ) -> HostResult<BrokerMessage> {
+        let outgoing = match read_body(store, body).await? {
             Ok(outgoing) => outgoing,
-            Err(error) => return refused(store, error),
+            Err(error) => return log_and_convert_error(store, error),
         };
-        let longest = store.with(|mut store| patience(store.get()));
-        let within = timeout_ms.map_or(longest, |ms| longest.min(Duration::from_millis(ms.into())));
-        match outgoing.messaging.request(subject, outgoing.body, within).await {
-            Ok(answer) => Ok(Ok(into_guest(store, answer)?)),
-            Err(error) => refused(store, error),
+        let timeout_max = store.with(|mut store| outbound_timeout(store.get()));
+        let timeout = timeout_ms.map_or(timeout_max, |ms| timeout_max.min(Duration::from_millis(ms.into())));
+        match outgoing.messaging.request(subject, outgoing.body, timeout).await {
+            Ok(reply) => Ok(Ok(into_guest(store, reply)?)),
+            Err(error) => log_and_convert_error(store, error),
         }
     }
 
-    async fn publish(store: &Accessor<T, Self>, message: BrokerMessage) -> Answer<()> {
+    async fn publish(store: &Accessor<T, Self>, message: BrokerMessage) -> HostResult<()> {
         let BrokerMessage { subject, body, reply_to } = message;
-        let outgoing = match read(store, body).await? {
+        let outgoing = match read_body(store, body).await? {
             Ok(outgoing) => outgoing,
-            Err(error) => return refused(store, error),
+            Err(error) => return log_and_convert_error(store, error),
         };
         let message = Message { topic: subject, body: outgoing.body, reply_to };
         match outgoing.messaging.publish(message, Urgency::default(), None).await {
             Ok(_) => Ok(Ok(())),
-            Err(error) => refused(store, error),
+            Err(error) => log_and_convert_error(store, error),
         }
     }
 }
 
-/// A message as a component gets it.
+/// Converts a message into the guest's representation.
 pub(crate) fn into_guest<T: Send + 'static, D: HasData>(
     store: &Accessor<T, D>,
     message: Message,
@@ -82,9 +82,15 @@ pub(crate) fn into_guest<T: Send + 'static, D: HasData>(
     Ok(BrokerMessage { subject: message.topic, body, reply_to: message.reply_to })
 }
 
-/// The interface has no words for the reason, so the service's log gets them.
-fn refused<T: 'static, A>(store: &Accessor<T, Consumer>, error: MessagingError) -> Answer<A> {
-    store.with(|mut store| store.get().service().logs.host(format!("a message was not published: {error}")));
+/// Converts an error for the guest. The details go to the service's log, because the interface cannot carry
+/// them.
+fn log_and_convert_error<T: 'static, A>(
+    store: &Accessor<T, Consumer>,
+    error: MessagingError,
+) -> HostResult<A> {
+    store.with(|mut store| {
+        store.get().service().logs.log_host_message(format!("cannot publish a message: {error}"))
+    });
     Ok(Err(match error {
         MessagingError::Topic(_) => Error::SubjectInvalid,
         MessagingError::Denied(_) => Error::AccessDenied,
@@ -95,54 +101,56 @@ fn refused<T: 'static, A>(store: &Accessor<T, Consumer>, error: MessagingError) 
     }))
 }
 
-/// What a guest wrote, and who takes it.
+/// A message body that the guest wrote, and the transport that will send it.
 struct Outgoing {
     messaging: Arc<dyn Messaging>,
     body: Vec<u8>,
-    _turn: OwnedSemaphorePermit,
+    _permit: OwnedSemaphorePermit,
 }
 
-/// Reads a body to its end. One that is too long is read a little further than it may be.
-async fn read<T: 'static>(
+/// Reads a body to its end. An oversized body is read to just past the limit, so that the transport rejects
+/// it.
+async fn read_body<T: 'static>(
     store: &Accessor<T, Consumer>,
     body: StreamReader<u8>,
 ) -> Result<std::result::Result<Outgoing, MessagingError>> {
-    let (messaging, turns) = store.with(|mut store| {
+    let (messaging, permits) = store.with(|mut store| {
         let state = store.get();
-        (state.messaging(), state.turns())
+        (state.messaging(), state.message_semaphore())
     });
     let messaging = match messaging {
         Ok(messaging) => messaging,
         Err(error) => return Ok(Err(error)),
     };
-    let turn = turns.acquire_owned().await?;
-    let (whole, read) = oneshot::channel();
-    let collector = Collector { body: Vec::new(), bytes_max: messaging.body_bytes_max(), whole: Some(whole) };
+    let permit = permits.acquire_owned().await?;
+    let (sender, receiver) = oneshot::channel();
+    let collector =
+        Collector { body: Vec::new(), bytes_max: messaging.body_bytes_max(), sender: Some(sender) };
     store.with(|mut store| body.pipe(&mut store, collector))?;
-    let body = read.await?;
-    Ok(Ok(Outgoing { messaging, body, _turn: turn }))
+    let body = receiver.await?;
+    Ok(Ok(Outgoing { messaging, body, _permit: permit }))
 }
 
 impl State {
-    /// Messages whose bodies the host has at once.
-    fn turns(&mut self) -> Arc<Semaphore> {
-        let all = || Arc::new(Semaphore::new(limit::MESSAGES_AT_ONCE_MAX));
-        Arc::clone(self.message_turns().get_or_insert_with(all))
+    /// Returns the semaphore that limits how many message bodies the host buffers concurrently.
+    fn message_semaphore(&mut self) -> Arc<Semaphore> {
+        let create = || Arc::new(Semaphore::new(limit::MESSAGES_AT_ONCE_MAX));
+        Arc::clone(self.message_permits().get_or_insert_with(create))
     }
 }
 
-/// Keeps what is written to a stream. It is dropped at the stream's end, and hands it over then.
+/// Collects the bytes written to a stream. It is dropped when the stream ends, and then sends them.
 struct Collector {
     body: Vec<u8>,
     bytes_max: usize,
-    whole: Option<oneshot::Sender<Vec<u8>>>,
+    sender: Option<oneshot::Sender<Vec<u8>>>,
 }
 
 impl Drop for Collector {
     fn drop(&mut self) {
-        if let Some(whole) = self.whole.take() {
-            // Nobody waits for it where the call has ended.
-            let _ = whole.send(std::mem::take(&mut self.body));
+        if let Some(sender) = self.sender.take() {
+            // The receiver is gone if the call has ended.
+            let _ = sender.send(std::mem::take(&mut self.body));
         }
     }
 }
@@ -159,9 +167,9 @@ impl<D> StreamConsumer<D> for Collector {
     ) -> Poll<Result<StreamResult>> {
         let mut source = source.as_direct(store);
         let written = source.remaining();
-        let taken = written.len().min(self.bytes_max + 1 - self.body.len());
-        self.body.extend_from_slice(&written[..taken]);
-        source.mark_read(taken);
+        let len = written.len().min(self.bytes_max + 1 - self.body.len());
+        self.body.extend_from_slice(&written[..len]);
+        source.mark_read(len);
         let is_full = self.body.len() > self.bytes_max;
         Poll::Ready(Ok(if is_full { StreamResult::Dropped } else { StreamResult::Completed }))
     }

@@ -1,6 +1,6 @@
-//! `wasi:sockets/ip-name-lookup`, which asks the driver in the place of the system's resolver.
+//! Implements `wasi:sockets/ip-name-lookup` with the driver's resolver instead of the system's.
 
-use crate::instance::state::{State, patience};
+use crate::instance::state::{State, outbound_timeout};
 use crate::providers::network::{LookupError, Network};
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -13,18 +13,18 @@ use wasmtime_wasi::p3::bindings::sockets::ip_name_lookup::ErrorCode;
 use wasmtime_wasi::p3::bindings::sockets::types::IpAddress;
 use wasmtime_wasi::sockets::WasiSocketsView;
 
-type Found = std::result::Result<Vec<IpAddr>, LookupError>;
+type LookupResult = std::result::Result<Vec<IpAddr>, LookupError>;
 
-/// Takes the place of functions that were linked before.
+/// Overrides the already linked lookup functions.
 pub(super) fn add_to_linker(linker: &mut Linker<State>, concurrent: bool) -> Result<()> {
     let mut lookup = linker.instance("wasi:sockets/ip-name-lookup@0.2.12")?;
     lookup.func_wrap_async(
         "resolve-addresses",
         |mut store, (network, name): (Resource<network::Network>, String)| {
             Box::new(async move {
-                let asked = store.data().asked();
-                let found = found(asked, name).await;
-                Ok((stream(store.data_mut(), network, found)?,))
+                let resolver = store.data().resolver_and_timeout();
+                let found = resolve_name(resolver, name).await;
+                Ok((address_stream(store.data_mut(), network, found)?,))
             })
         },
     )?;
@@ -32,8 +32,8 @@ pub(super) fn add_to_linker(linker: &mut Linker<State>, concurrent: bool) -> Res
         let mut lookup = linker.instance("wasi:sockets/ip-name-lookup@0.3.0")?;
         lookup.func_wrap_concurrent("resolve-addresses", |store: &Accessor<State>, (name,): (String,)| {
             Box::pin(async move {
-                let asked = store.with(|mut store| store.get().asked());
-                let found = found(asked, name).await.map_err(|error| match error {
+                let resolver = store.with(|mut store| store.get().resolver_and_timeout());
+                let found = resolve_name(resolver, name).await.map_err(|error| match error {
                     LookupError::Denied => ErrorCode::PermanentResolverFailure,
                     LookupError::Unknown => ErrorCode::NameUnresolvable,
                     LookupError::Unavailable => ErrorCode::TemporaryResolverFailure,
@@ -46,22 +46,25 @@ pub(super) fn add_to_linker(linker: &mut Linker<State>, concurrent: bool) -> Res
 }
 
 impl State {
-    /// Who is asked for addresses, and how long that may take.
-    fn asked(&self) -> (Option<Arc<dyn Network>>, Duration) {
-        (self.service().providers.network.clone(), patience(self))
+    /// Returns the workload's resolver and the timeout for a lookup.
+    fn resolver_and_timeout(&self) -> (Option<Arc<dyn Network>>, Duration) {
+        (self.service().providers.network.clone(), outbound_timeout(self))
     }
 }
 
-async fn found((network, within): (Option<Arc<dyn Network>>, Duration), name: String) -> Found {
-    network.ok_or(LookupError::Denied)?.look_up(name, within).await
+async fn resolve_name(
+    (network, timeout): (Option<Arc<dyn Network>>, Duration),
+    name: String,
+) -> LookupResult {
+    network.ok_or(LookupError::Denied)?.look_up(name, timeout).await
 }
 
-/// The addresses as 0.2 hands them out. wasmtime makes such a stream of a name alone, for which an
-/// address passes: so there is one, the first.
-fn stream(
+/// Converts a lookup result into a WASI 0.2 address stream. wasmtime can create such a stream only from a
+/// name, which may be an IP literal, so the stream contains only the first address.
+fn address_stream(
     state: &mut State,
     network: Resource<network::Network>,
-    found: Found,
+    found: LookupResult,
 ) -> Result<std::result::Result<Resource<ResolveAddressStream>, ip_name_lookup::ErrorCode>> {
     let first = match found.and_then(|found| found.first().copied().ok_or(LookupError::Unknown)) {
         Ok(first) => first,

@@ -1,11 +1,11 @@
-//! Requests to `wasi:http/handler@0.3`: as for 0.2, a fresh instance each.
+//! Serves requests through `wasi:http/handler@0.3`, each in a fresh instance as for WASI 0.2.
 //!
-//! The guest's tasks run on the event loop of its store, and so do the streams between it and the
-//! host. The loop turns until the response is read and the guest has no task left.
+//! The guest's tasks, and the streams between guest and host, run on the store's event loop. The loop runs
+//! until the response has been read and the guest has no tasks left.
 
 mod body;
 
-use super::{Head, Incoming, content_length};
+use super::{Incoming, ResponseResult, content_length};
 use crate::instance::state::{Refused, State};
 use body::SharedBody;
 use http::uri::{Authority, Scheme};
@@ -18,12 +18,12 @@ use wasmtime::{AsContextMut, Store};
 use wasmtime_wasi_http::p3::bindings::{Service, ServicePre};
 use wasmtime_wasi_http::{FieldMap, WasiHttpView, p3};
 
-/// Answers a request: `respond` takes the response when it begins.
+/// Handles a request, and calls `respond` as soon as the response head is available.
 pub(super) async fn serve(
     store: &mut Store<State>,
     service: &ServicePre<State>,
     request: Request<Incoming>,
-    respond: impl FnOnce(Head) + Send,
+    respond: impl FnOnce(ResponseResult) + Send,
 ) -> wasmtime::Result<()> {
     let service = service.instantiate_async(&mut *store).await?;
     store.run_concurrent(async |store| exchange(store, &service, request, respond).await).await?
@@ -33,23 +33,24 @@ async fn exchange(
     store: &Accessor<State>,
     service: &Service,
     request: Request<Incoming>,
-    respond: impl FnOnce(Head),
+    respond: impl FnOnce(ResponseResult),
 ) -> wasmtime::Result<()> {
     let (request, sent) = store.with(|mut store| into_guest(store.data_mut(), request));
     let response = service.handle(store, request).await?.map_err(|code| Refused(format!("{code:?}")))?;
     let response = store.with(|mut store| response.into_http(store.as_context_mut(), sent))?;
     let (reader, read) = oneshot::channel();
-    let left = content_length(response.headers());
-    let response = response.map(|inner| SharedBody::new(inner, left, reader));
-    let _salvage = response.body().salvage();
+    let remaining_bytes = content_length(response.headers());
+    let response = response.map(|inner| SharedBody::new(inner, remaining_bytes, reader));
+    let _flush_guard = response.body().flush_guard();
     respond(Ok(response.map(BodyExt::boxed_unsync)));
-    // Nobody sends: this ends with the body. A guest may hand on a stream of the host's and be done.
+    // Nothing is ever sent: the sender is dropped when the body ends. This wait is needed because a guest may
+    // forward a host stream and exit.
     let _ = read.await;
     poll_fn(|cx| store.poll_no_interesting_tasks(cx)).await;
     Ok(())
 }
 
-/// The request as the guest sees it. Its host stands in `authority`, never among its headers.
+/// Converts a request for the guest. The host name is passed in `authority`, never as a header.
 fn into_guest(
     state: &mut State,
     request: Request<Incoming>,

@@ -1,9 +1,9 @@
-//! `simnet emulate`: a scenario on real nodes, beside what the simulator says of it.
+//! `simnet emulate`: runs a scenario on real node processes and compares the results with the simulator's.
 
 mod fleet;
 
 use crate::{read, wall};
-use fleet::{Fleet, PAUSE};
+use fleet::{Fleet, POLL_INTERVAL};
 use orbweave_simnet::Run;
 use orbweave_simnet::dice::Dice;
 use orbweave_simnet::emulate::{Component, Script, Step, Times, TimesOfRun, manifest};
@@ -17,12 +17,13 @@ use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// The dice for whom a kill hits.
-const KILLS: u64 = 21;
-/// Simulated runs, with a seed each, whose times are taken together: a run has few deaths.
-const SIMULATED: u64 = 20;
-/// What is expected at a moment may be so a little later: commands are processes, too.
-const LATE: Duration = Duration::from_secs(2);
+/// ID of the random stream that selects which nodes to kill.
+const KILL_RNG_STREAM: u64 = 21;
+/// Number of simulated runs, each with its own seed, whose timings are combined, because a single run has few
+/// node failures.
+const SIMULATED_RUNS: u64 = 20;
+/// Grace period for a timed expectation, because commands are processes and take time too.
+const EXPECT_GRACE_PERIOD: Duration = Duration::from_secs(2);
 
 #[derive(clap::Args)]
 pub struct Arguments {
@@ -39,34 +40,34 @@ pub struct Arguments {
     json: bool,
 }
 
-/// How long things took, in the words of a simulated run.
+/// Measured durations, with the same field names as in the report of a simulated run.
 #[derive(Serialize)]
-struct Took {
+struct Timings {
     recovery_ms: Quantiles,
     transfer_ms: Quantiles,
     news_ms: Quantiles,
 }
 
-impl From<&Times> for Took {
+impl From<&Times> for Timings {
     fn from(times: &Times) -> Self {
         Self { recovery_ms: times.failover(), transfer_ms: times.transfer(), news_ms: times.news() }
     }
 }
 
 #[derive(Serialize)]
-struct Line {
+struct EmulationReport {
     scenario: String,
     seed: u64,
     nodes: usize,
     wall_s: f64,
     #[serde(flatten)]
-    took: Took,
-    simulated: Took,
+    took: Timings,
+    simulated: Timings,
     violations: Vec<String>,
     left_out: Vec<String>,
 }
 
-/// Runs a scenario on processes; says whether all that must hold held.
+/// Runs a scenario on real processes. Returns whether all expectations held.
 pub fn run(arguments: &Arguments) -> Result<bool, String> {
     let scenario = read::scenario(&arguments.file)?;
     if scenario.paths.is_some() {
@@ -75,58 +76,63 @@ pub fn run(arguments: &Arguments) -> Result<bool, String> {
     let schedule = scenario.schedule;
     let seed = arguments.seed.or(schedule.seed).unwrap_or(0);
     let script = Script::of(Run::of(schedule.clone(), seed).schedule())?;
-    let simulated = simulated(&schedule, seed);
-    let begin = wall::now();
-    let say = |words: &str| {
+    let simulated = simulate_timings(&schedule, seed);
+    let start = wall::now();
+    let print_progress = |text: &str| {
         if !arguments.json {
-            println!("{words}");
+            println!("{text}");
         }
     };
     script
         .left_out
         .iter()
-        .for_each(|what| say(&format!("left out, as processes have no such thing: {what}")));
-    let program = arguments.program.clone().unwrap_or_else(beside);
+        .for_each(|name| print_progress(&format!("skipped, not supported on real processes: {name}")));
+    let program = arguments.program.clone().unwrap_or_else(default_program);
     let fleet = Fleet::start(program, &schedule, &script.links, seed)?;
-    say(&format!(
-        "{} nodes run and see one another after {:.1} s",
+    print_progress(&format!(
+        "{} nodes are running and see one another after {:.1} s",
         schedule.host_names().len(),
-        wall::seconds_since(begin)
+        wall::seconds_since(start)
     ));
-    let mut stage =
-        Stage { fleet, begin_ms: wall::ms_since_1970(), violations: Vec::new(), back: VecDeque::new() };
-    let mut left_out = script.left_out.clone();
+    let mut emulation = Emulation {
+        fleet,
+        start_ms: wall::ms_since_1970(),
+        violations: Vec::new(),
+        pending_restarts: VecDeque::new(),
+    };
+    let mut skipped = script.left_out.clone();
     let limit = schedule.converge_within_s.map_or(CONVERGE_WITHIN, Duration::from_secs);
-    stage.play(&script, &schedule, seed, &mut left_out)?;
-    stage.end(&script, limit, &mut left_out)?;
-    let line = Line {
+    emulation.run_steps(&script, &schedule, seed, &mut skipped)?;
+    emulation.heal_and_check(&script, limit, &mut skipped)?;
+    let report = EmulationReport {
         scenario: schedule.name.clone(),
         seed,
         nodes: schedule.host_names().len(),
-        wall_s: wall::seconds_since(begin),
-        took: (&stage.times()).into(),
+        wall_s: wall::seconds_since(start),
+        took: (&emulation.times()).into(),
         simulated: (&simulated).into(),
-        violations: stage.violations,
-        left_out,
+        violations: emulation.violations,
+        left_out: skipped,
     };
     if arguments.json {
-        println!("{}", serde_json::to_string(&line).map_err(|e| e.to_string())?);
+        println!("{}", serde_json::to_string(&report).map_err(|e| e.to_string())?);
     } else {
-        println!("{}", table(&line));
-        line.violations.iter().for_each(|words| println!("VIOLATION {words}"));
+        println!("{}", format_comparison(&report));
+        report.violations.iter().for_each(|text| println!("VIOLATION {text}"));
     }
-    Ok(line.violations.is_empty())
+    Ok(report.violations.is_empty())
 }
 
-/// The program beside this one, or the one that the shell finds.
-fn beside() -> PathBuf {
+/// Returns the path of the `orbweave` program next to this executable, or else its bare name for lookup on
+/// the `PATH`.
+fn default_program() -> PathBuf {
     let here = std::env::current_exe().ok().map(|path| path.with_file_name("orbweave"));
     here.filter(|path| path.is_file()).unwrap_or_else(|| "orbweave".into())
 }
 
-fn simulated(schedule: &Schedule, seed: u64) -> Times {
+fn simulate_timings(schedule: &Schedule, seed: u64) -> Times {
     let mut all = Times::default();
-    for seed in seed..seed + SIMULATED {
+    for seed in seed..seed + SIMULATED_RUNS {
         let times = Rc::new(RefCell::new(Times::default()));
         let watch = TimesOfRun(times.clone());
         Run::of(schedule.clone(), seed).watched_by(Vec::new()).watched_also_by(Box::new(watch)).execute();
@@ -135,141 +141,153 @@ fn simulated(schedule: &Schedule, seed: u64) -> Times {
     all
 }
 
-/// A run in its course.
-struct Stage {
+/// The state of an emulation in progress.
+struct Emulation {
     fleet: Fleet,
-    begin_ms: u64,
+    start_ms: u64,
     violations: Vec<String>,
-    /// Hosts that start again, and when.
-    back: VecDeque<(u64, usize)>,
+    /// Scheduled restarts, as pairs of time and host.
+    pending_restarts: VecDeque<(u64, usize)>,
 }
 
-impl Stage {
-    fn at_ms(&self) -> u64 {
-        wall::ms_since_1970().saturating_sub(self.begin_ms)
+impl Emulation {
+    fn elapsed_ms(&self) -> u64 {
+        wall::ms_since_1970().saturating_sub(self.start_ms)
     }
 
-    /// All times so far. What nodes told comes in the order in which it was read, not that in which it was.
+    /// Returns the timings so far. Node events are sorted first, because they are stored in the order in
+    /// which they were read, not in which they occurred.
     fn times(&mut self) -> Times {
-        self.fleet.hear();
-        let mut told: Vec<_> = self.fleet.told.iter().collect();
-        told.sort_by_key(|(at_ms, ..)| *at_ms);
+        self.fleet.collect_events();
+        let mut events: Vec<_> = self.fleet.events.iter().collect();
+        events.sort_by_key(|(at_ms, ..)| *at_ms);
         let mut times = Times::default();
-        told.into_iter().for_each(|(at_ms, host, told)| times.hear(*at_ms, *host, told.clone()));
+        events.into_iter().for_each(|(at_ms, host, events)| times.hear(*at_ms, *host, events.clone()));
         times
     }
 
-    /// Lets time pass, and starts those whose time has come.
+    /// Sleeps until `elapsed_ms`, restarting the hosts that are due in the meantime.
     fn wait_until(&mut self, at_ms: u64) -> Result<(), String> {
         loop {
-            let next = self.back.front().map_or(at_ms, |(when, _)| at_ms.min(*when));
-            wall::sleep(Duration::from_millis(next.saturating_sub(self.at_ms())));
-            self.fleet.hear();
-            match self.back.pop_front_if(|(when, _)| *when <= at_ms) {
-                Some((_, host)) => self.fleet.start_again(host)?,
+            let next = self.pending_restarts.front().map_or(at_ms, |(when, _)| at_ms.min(*when));
+            wall::sleep(Duration::from_millis(next.saturating_sub(self.elapsed_ms())));
+            self.fleet.collect_events();
+            match self.pending_restarts.pop_front_if(|(when, _)| *when <= at_ms) {
+                Some((_, host)) => self.fleet.restart(host)?,
                 None => return Ok(()),
             }
         }
     }
 
-    fn play(
+    fn run_steps(
         &mut self,
         script: &Script,
         schedule: &Schedule,
         seed: u64,
-        left_out: &mut Vec<String>,
+        skipped: &mut Vec<String>,
     ) -> Result<(), String> {
-        let mut victims = Dice::new(seed).child(KILLS);
+        let mut victims = Dice::new(seed).child(KILL_RNG_STREAM);
         for (at_ms, step) in &script.steps {
             self.wait_until(*at_ms)?;
             match step {
                 Step::Kill(host) => self.fleet.kill(*host),
-                Step::Start(host) => self.fleet.start_again(*host)?,
+                Step::Start(host) => self.fleet.restart(*host)?,
                 Step::Leave(host) => self.fleet.leave(*host)?,
-                Step::Freeze(host) => self.fleet.freeze(*host, true),
-                Step::Thaw(host) => self.fleet.freeze(*host, false),
-                Step::KillSomebody(back_after_ms) => {
+                Step::Freeze(host) => self.fleet.set_frozen(*host, true),
+                Step::Thaw(host) => self.fleet.set_frozen(*host, false),
+                Step::KillSomebody(restart_after_ms) => {
                     let holders: Vec<usize> = self.times().holders().into_iter().collect();
                     if let Some(victim) = victims.pick(&holders) {
                         self.fleet.kill(*victim);
-                        self.back.push_back((at_ms + back_after_ms, *victim));
+                        self.pending_restarts.push_back((at_ms + restart_after_ms, *victim));
                     }
                 }
-                Step::Links(links) => self.fleet.follow(links)?,
+                Step::Links(links) => self.fleet.apply_links(links)?,
                 Step::Deploy(host, deploy) => self.deploy(*host, deploy)?,
-                Step::Command(host, words) => {
-                    let words: Vec<&str> = words.iter().map(String::as_str).collect();
-                    if let Some(host) = self.fleet.next_up(*host) {
-                        self.fleet.command(host, &words)?;
+                Step::Command(host, args) => {
+                    let args: Vec<&str> = args.iter().map(String::as_str).collect();
+                    if let Some(host) = self.fleet.next_running_host(*host) {
+                        self.fleet.run_command(host, &args)?;
                     }
                 }
-                Step::Expect(that) => self.expect(that, LATE, left_out),
+                Step::Expect(expectation) => self.expect(expectation, EXPECT_GRACE_PERIOD, skipped),
             }
         }
         self.wait_until(schedule.faults_end_ms())
     }
 
     fn deploy(&mut self, host: usize, deploy: &Deploy) -> Result<(), String> {
-        let (Some(host), Some(text)) = (self.fleet.next_up(host), manifest(deploy)) else { return Ok(()) };
+        let (Some(host), Some(text)) = (self.fleet.next_running_host(host), manifest(deploy)) else {
+            return Ok(());
+        };
         let file = |extension: &str| format!("{}.{extension}", deploy.workload);
         let root = self.fleet.root().to_owned();
         let write = |name: String, bytes: &[u8]| {
-            fs::write(root.join(&name), bytes).map_err(|e| format!("{name} cannot be written: {e}"))
+            fs::write(root.join(&name), bytes).map_err(|e| format!("cannot write {name}: {e}"))
         };
         write(file("wasm"), &Component::of(deploy).0)?;
         write(file("yaml"), text.as_bytes())?;
-        self.fleet.command(host, &["deploy", "-f", &file("yaml")]).map(drop)
+        self.fleet.run_command(host, &["deploy", "-f", &file("yaml")]).map(drop)
     }
 
-    /// Heals what is ill, and looks whether all that is expected comes true.
-    fn end(&mut self, script: &Script, limit: Duration, left_out: &mut Vec<String>) -> Result<(), String> {
-        self.fleet.follow(&script.links)?;
-        for host in self.fleet.off() {
-            self.fleet.start_again(host)?;
+    /// Clears all faults, and checks that the final expectations are met within `limit`.
+    fn heal_and_check(
+        &mut self,
+        script: &Script,
+        limit: Duration,
+        skipped: &mut Vec<String>,
+    ) -> Result<(), String> {
+        self.fleet.apply_links(&script.links)?;
+        for host in self.fleet.stopped_hosts() {
+            self.fleet.restart(host)?;
         }
-        let begin = wall::now();
-        for that in &script.at_end {
-            let left = limit.saturating_sub(Duration::from_secs_f64(wall::seconds_since(begin)));
-            self.expect(that, left, left_out);
+        let start = wall::now();
+        for expectation in &script.at_end {
+            let remaining = limit.saturating_sub(Duration::from_secs_f64(wall::seconds_since(start)));
+            self.expect(expectation, remaining, skipped);
         }
         Ok(())
     }
 
-    fn expect(&mut self, that: &Expect, within: Duration, left_out: &mut Vec<String>) {
-        let (begin, at_ms) = (wall::now(), self.at_ms());
+    fn expect(&mut self, expectation: &Expect, timeout: Duration, skipped: &mut Vec<String>) {
+        let (start, at_ms) = (wall::now(), self.elapsed_ms());
         loop {
-            match self.times().holds(that) {
+            match self.times().holds(expectation) {
                 Some(Ok(())) => return,
-                None => return left_out.push(format!("at {at_ms} ms, expected: {that:?}")),
-                Some(Err(why)) if wall::seconds_since(begin) >= within.as_secs_f64() => {
-                    return self.violations.push(format!("{at_ms} ms: {why}"));
+                None => return skipped.push(format!("at {at_ms} ms, expected: {expectation:?}")),
+                Some(Err(reason)) if wall::seconds_since(start) >= timeout.as_secs_f64() => {
+                    return self.violations.push(format!("{at_ms} ms: {reason}"));
                 }
-                Some(Err(_)) => wall::sleep(PAUSE),
+                Some(Err(_)) => wall::sleep(POLL_INTERVAL),
             }
         }
     }
 }
 
-/// Both runs side by side.
-fn table(line: &Line) -> String {
+/// Formats the simulated and real timings side by side.
+fn format_comparison(report: &EmulationReport) -> String {
     let mut text = format!("{:<12}{:>22}{:>22}{:>10}\n", "", "simulated", "real processes", "medians");
     let all = [
-        ("failover", line.simulated.recovery_ms, line.took.recovery_ms),
-        ("transfer", line.simulated.transfer_ms, line.took.transfer_ms),
-        ("news", line.simulated.news_ms, line.took.news_ms),
+        ("failover", report.simulated.recovery_ms, report.took.recovery_ms),
+        ("transfer", report.simulated.transfer_ms, report.took.transfer_ms),
+        ("news", report.simulated.news_ms, report.took.news_ms),
     ];
-    for (what, simulated, real) in all {
-        let of = |times: Quantiles| match (times.p50, times.p99) {
+    for (name, simulated, real) in all {
+        let format_quantiles = |times: Quantiles| match (times.p50, times.p99) {
             (Some(p50), Some(p99)) => format!("{p50} ms (p99 {p99})"),
             _ => "never".to_owned(),
         };
-        let apart = match (simulated.p50, real.p50) {
+        let difference = match (simulated.p50, real.p50) {
             (Some(simulated), Some(real)) if simulated > 0 => {
                 format!("{:+.0} %", (real as f64 / simulated as f64 - 1.0) * 100.0)
             }
             _ => String::new(),
         };
-        text.push_str(&format!("{what:<12}{:>22}{:>22}{apart:>10}\n", of(simulated), of(real)));
+        text.push_str(&format!(
+            "{name:<12}{:>22}{:>22}{difference:>10}\n",
+            format_quantiles(simulated),
+            format_quantiles(real)
+        ));
     }
     text.trim_end().to_owned()
 }

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// These three are the production settings.
+/// Maximum acknowledgement delay. This and the next two constants match the production settings.
 const ACK_DELAY: Duration = Duration::from_millis(25);
 const KEEP_ALIVE: Duration = Duration::from_secs(15);
 const IDLE_TIMEOUT: Duration = Duration::from_secs(600);
@@ -22,9 +22,10 @@ pub(super) struct Segment {
     number: u64,
     /// The highest segment number that the sender has received.
     largest: u64,
-    /// The sender has all stream messages below this position, and those in `ahead`.
+    /// The next stream position that the sender expects. It has received all earlier messages, and those in
+    /// `out_of_order`.
     expected: u64,
-    ahead: Vec<u64>,
+    out_of_order: Vec<u64>,
     content: Content,
 }
 
@@ -33,7 +34,7 @@ enum Content {
     Ack,
     Ping,
     Datagram(u32, Packet),
-    /// With its position in the stream.
+    /// A stream message: its length, its position in the stream, and its payload.
     Stream(u32, u64, Packet),
 }
 
@@ -50,7 +51,7 @@ impl Segment {
 struct Unacknowledged {
     bytes: u32,
     packet: Packet,
-    /// The segment that carried it last.
+    /// Number of the segment that last carried the message.
     number: u64,
 }
 
@@ -58,20 +59,20 @@ struct Unacknowledged {
 #[derive(Debug)]
 pub(super) struct Connection {
     pub id: u64,
-    /// Segments go to this address, and are accepted only from it.
+    /// The peer's address. Segments are sent to it and accepted only from it.
     pub remote: SocketAddr,
     rtt: Duration,
-    sent: u64,
+    last_sent_number: u64,
     sent_at: Mono,
-    /// The last segment that needs an acknowledgement and has none, and when it was sent.
+    /// Number and send time of the last segment that is still awaiting an acknowledgement.
     in_flight: Option<(u64, Mono)>,
     backoff: u32,
-    written: u64,
+    next_write_position: u64,
     unacknowledged: BTreeMap<u64, Unacknowledged>,
-    largest: u64,
+    largest_received: u64,
     received_at: Mono,
-    expected: u64,
-    ahead: BTreeMap<u64, Packet>,
+    next_read_position: u64,
+    out_of_order: BTreeMap<u64, Packet>,
     ack_at: Option<Mono>,
 }
 
@@ -81,35 +82,35 @@ impl Connection {
             id,
             remote,
             rtt,
-            sent: 0,
+            last_sent_number: 0,
             sent_at: now,
             in_flight: None,
             backoff: 0,
-            written: 0,
+            next_write_position: 0,
             unacknowledged: BTreeMap::new(),
-            largest: 0,
+            largest_received: 0,
             received_at: now,
-            expected: 0,
-            ahead: BTreeMap::new(),
+            next_read_position: 0,
+            out_of_order: BTreeMap::new(),
             ack_at: None,
         }
     }
 
     pub fn send_datagram(&mut self, now: Mono, bytes: u32, packet: Packet) -> Segment {
-        self.segment(now, Content::Datagram(bytes, packet))
+        self.build_segment(now, Content::Datagram(bytes, packet))
     }
 
     pub fn send_on_stream(&mut self, now: Mono, bytes: u32, packet: Packet) -> Segment {
-        let position = self.written;
-        self.written += 1;
-        let segment = self.segment(now, Content::Stream(bytes, position, packet.clone()));
+        let position = self.next_write_position;
+        self.next_write_position += 1;
+        let segment = self.build_segment(now, Content::Stream(bytes, position, packet.clone()));
         self.unacknowledged.insert(position, Unacknowledged { bytes, packet, number: segment.number });
         segment
     }
 
-    /// Returns the messages for the node, and the segments to retransmit.
+    /// Processes a segment. Returns the messages for the node, and the segments to retransmit.
     pub fn receive(&mut self, now: Mono, segment: Segment) -> (Vec<Packet>, Vec<Segment>) {
-        (self.received_at, self.largest) = (now, self.largest.max(segment.number));
+        (self.received_at, self.largest_received) = (now, self.largest_received.max(segment.number));
         if let Some((number, at)) = self.in_flight.take_if(|(number, _)| *number <= segment.largest) {
             self.backoff = 0;
             if number == segment.largest {
@@ -117,17 +118,17 @@ impl Connection {
             }
         }
         self.unacknowledged
-            .retain(|position, _| *position >= segment.expected && !segment.ahead.contains(position));
+            .retain(|position, _| *position >= segment.expected && !segment.out_of_order.contains(position));
         if !matches!(segment.content, Content::Ack) {
             self.ack_at.get_or_insert(now + ACK_DELAY);
         }
         let mut delivered = Vec::new();
         match segment.content {
             Content::Datagram(_, packet) => delivered.push(packet),
-            Content::Stream(_, position, packet) if position >= self.expected => {
-                self.ahead.insert(position, packet);
-                while let Some(packet) = self.ahead.remove(&self.expected) {
-                    self.expected += 1;
+            Content::Stream(_, position, packet) if position >= self.next_read_position => {
+                self.out_of_order.insert(position, packet);
+                while let Some(packet) = self.out_of_order.remove(&self.next_read_position) {
+                    self.next_read_position += 1;
                     delivered.push(packet);
                 }
             }
@@ -138,7 +139,7 @@ impl Connection {
         (delivered, lost.into_iter().filter_map(|position| self.retransmit(now, position)).collect())
     }
 
-    /// The path changed: its round-trip time is new, and the backoff of the old one is forgotten.
+    /// Sets the round-trip time and resets the backoff after a path change.
     pub fn reset_path(&mut self, rtt: Duration) {
         (self.rtt, self.backoff) = (rtt, 0);
     }
@@ -155,11 +156,11 @@ impl Connection {
     pub fn handle_timeout(&mut self, now: Mono) -> Vec<Segment> {
         if self.probe_at().is_some_and(|at| at <= now) {
             self.backoff = (self.backoff + 1).min(BACKOFF_DOUBLINGS_MAX);
-            (0..PROBE_PACKETS).map(|_| self.segment(now, Content::Ping)).collect()
+            (0..PROBE_PACKETS).map(|_| self.build_segment(now, Content::Ping)).collect()
         } else if self.keep_alive_at() <= now {
-            vec![self.segment(now, Content::Ping)]
+            vec![self.build_segment(now, Content::Ping)]
         } else if self.ack_at.is_some_and(|at| at <= now) {
-            vec![self.segment(now, Content::Ack)]
+            vec![self.build_segment(now, Content::Ack)]
         } else {
             Vec::new()
         }
@@ -171,29 +172,30 @@ impl Connection {
 
     fn probe_at(&self) -> Option<Mono> {
         let timeout = self.rtt * 3 / 2 + ACK_DELAY + Duration::from_millis(1);
-        let timeouts = Backoff { first: timeout, longest: Duration::MAX };
-        self.in_flight.map(|(_, at)| at + timeouts.after(self.backoff))
+        let timeouts = Backoff { initial: timeout, max: Duration::MAX };
+        self.in_flight.map(|(_, at)| at + timeouts.delay(self.backoff))
     }
 
     fn retransmit(&mut self, now: Mono, position: u64) -> Option<Segment> {
         let message = self.unacknowledged.get_mut(&position)?;
-        message.number = self.sent + 1;
+        message.number = self.last_sent_number + 1;
         let content = Content::Stream(message.bytes, position, message.packet.clone());
-        Some(self.segment(now, content))
+        Some(self.build_segment(now, content))
     }
 
-    fn segment(&mut self, now: Mono, content: Content) -> Segment {
-        (self.sent, self.sent_at, self.ack_at) = (self.sent + 1, now, None);
+    fn build_segment(&mut self, now: Mono, content: Content) -> Segment {
+        (self.last_sent_number, self.sent_at, self.ack_at) = (self.last_sent_number + 1, now, None);
         if !matches!(content, Content::Ack) {
-            self.in_flight = Some((self.sent, now));
+            self.in_flight = Some((self.last_sent_number, now));
         }
-        let (connection, number, largest, expected) = (self.id, self.sent, self.largest, self.expected);
+        let (connection, number, largest, expected) =
+            (self.id, self.last_sent_number, self.largest_received, self.next_read_position);
         Segment {
             connection,
             number,
             largest,
             expected,
-            ahead: self.ahead.keys().copied().collect(),
+            out_of_order: self.out_of_order.keys().copied().collect(),
             content,
         }
     }

@@ -1,31 +1,32 @@
-//! Dials and handshakes. Three packets must get through; then both ends have the link at once.
+//! Models dials and handshakes. A handshake takes three packets, after which both ends get the link
+//! simultaneously.
 
 use super::connection::Connection;
 use super::driver::Quic;
 use crate::cluster::Cluster;
 use orbweave_model::{Hash, Mono};
-use orbweave_paths::{LinkInfo, SessionInfo, is_stand_in, peer_address};
+use orbweave_paths::{LinkInfo, SessionInfo, is_placeholder, peer_address};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// A dial without a response looks for a relay after this long.
-const SEEK_AFTER: Duration = Duration::from_millis(250);
+/// Time without a response after which a dial searches for a relay.
+const RELAY_SEARCH_DELAY: Duration = Duration::from_millis(250);
 const RETRANSMIT_AFTER: Duration = Duration::from_secs(1);
-const DEADLINE: Duration = Duration::from_secs(3);
+const DIAL_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A dial in progress.
 #[derive(Debug)]
 pub(super) struct Dial {
     id: u64,
     addresses: Vec<SocketAddr>,
-    seek_at: Option<Mono>,
+    relay_search_at: Option<Mono>,
     retransmit_at: Mono,
     deadline: Mono,
 }
 
 impl Dial {
     pub fn next_timeout(&self) -> Mono {
-        self.seek_at.into_iter().fold(self.retransmit_at.min(self.deadline), Mono::min)
+        self.relay_search_at.into_iter().fold(self.retransmit_at.min(self.deadline), Mono::min)
     }
 }
 
@@ -45,7 +46,7 @@ enum Step {
     Welcome {
         sent: Mono,
     },
-    /// With the server's address as the client sees it.
+    /// The final packet, with the server's address as the client sees it.
     Finish {
         rtt: Duration,
         server_address: SocketAddr,
@@ -53,32 +54,32 @@ enum Step {
 }
 
 impl Cluster {
-    /// The node dials a peer.
+    /// Handles a node's request to dial a peer at `addresses`.
     pub(crate) fn dial_over_paths(&mut self, i: usize, peer: usize, addresses: &[SocketAddr]) {
         self.set_known_addresses(i, peer, addresses.to_vec());
         self.begin_dial(i, peer);
     }
 
-    /// Dials every address that is known of a peer, and through a relay if there is one.
+    /// Dials every known address of a peer, and through a relay if there is one.
     pub(super) fn begin_dial(&mut self, i: usize, peer: usize) {
         let (now, id) = (self.time, self.hosts[peer].id);
         let Some(network) = &mut self.paths else { return };
         let Some(endpoint) = &mut network.endpoints[i] else { return };
-        network.dials += 1;
+        network.last_dial_id += 1;
         let dial = endpoint.dials.entry(peer).or_insert(Dial {
-            id: network.dials,
+            id: network.last_dial_id,
             addresses: Vec::new(),
-            seek_at: network.is_enabled.then_some(now + SEEK_AFTER),
+            relay_search_at: network.is_enabled.then_some(now + RELAY_SEARCH_DELAY),
             retransmit_at: now + RETRANSMIT_AFTER,
-            deadline: now + DEADLINE,
+            deadline: now + DIAL_TIMEOUT,
         });
-        let known = network.known[i].get(&peer).into_iter().flatten().copied();
+        let known = network.known_addresses[i].get(&peer).into_iter().flatten().copied();
         let relayed = endpoint.paths.has_route(now, id).then(|| peer_address(id));
         let tried = dial.addresses.len();
         for address in known.chain(endpoint.paths.addresses_of(id)).chain(relayed) {
             if !dial.addresses.contains(&address) {
                 dial.addresses.push(address);
-                dial.deadline = now + DEADLINE;
+                dial.deadline = now + DIAL_TIMEOUT;
             }
         }
         let (dial, new) = (dial.id, dial.addresses[tried..].to_vec());
@@ -91,9 +92,9 @@ impl Cluster {
         let Some(network) = &mut self.paths else { return };
         let Some(endpoint) = &mut network.endpoints[i] else { return };
         let Some(dial) = endpoint.dials.get_mut(&peer) else { return };
-        if dial.seek_at.take_if(|at| *at <= now).is_some() {
-            endpoint.paths.seek(now, id);
-            let known = network.known[i].get(&peer).map(Vec::as_slice).unwrap_or_default();
+        if dial.relay_search_at.take_if(|at| *at <= now).is_some() {
+            endpoint.paths.find_relay(now, id);
+            let known = network.known_addresses[i].get(&peer).map(Vec::as_slice).unwrap_or_default();
             endpoint.paths.set_peer_addresses(now, id, known);
         }
         if dial.deadline <= now {
@@ -126,7 +127,8 @@ impl Cluster {
         self.send_quic(i, from, Quic::Handshake(Handshake { step, ..handshake }));
     }
 
-    /// `ends` holds the client and the server, each with its address as the other sees it.
+    /// Establishes the connection after a handshake. `ends` holds the client and the server, each with its
+    /// address as the other sees it.
     fn complete_dial(&mut self, id: u64, ends: [(usize, SocketAddr); 2], rtt: Duration) {
         let [(client, _), (server, _)] = ends;
         if !self.admit_each_other(client, server) {
@@ -139,7 +141,7 @@ impl Cluster {
                 secret: Hash::of(&id.to_be_bytes()).0,
                 relays: !network.no_relay.contains(&peer),
                 is_remote: self.hosts[me].options.zone != self.hosts[peer].options.zone,
-                observed: Some(observed).filter(|address| !is_stand_in(*address)),
+                observed: Some(observed).filter(|address| !is_placeholder(*address)),
             });
             let Some(endpoint) = &mut network.endpoints[me] else { continue };
             let host = &self.hosts[peer];
@@ -152,18 +154,18 @@ impl Cluster {
                 session,
             };
             endpoint.paths.handle_link_up(self.time, link);
-            let known = network.known[me].get(&peer).map(Vec::as_slice).unwrap_or_default();
+            let known = network.known_addresses[me].get(&peer).map(Vec::as_slice).unwrap_or_default();
             endpoint.paths.set_peer_addresses(self.time, host.id, known);
             endpoint.dials.remove(&peer);
             endpoint.connections.insert(peer, Connection::new(self.time, id, home, rtt));
         }
-        if is_stand_in(ends[0].1) {
+        if is_placeholder(ends[0].1) {
             network.count("relayed-dial");
             if self.hosts[client].options.zone != self.hosts[server].options.zone {
                 network.count("relayed-between-zones");
             }
         }
-        self.establish(client, server, rtt);
+        self.establish_link(client, server, rtt);
         self.arm_endpoint(client);
         self.arm_endpoint(server);
     }

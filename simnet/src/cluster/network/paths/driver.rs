@@ -1,9 +1,9 @@
-//! Passes every packet through [`Paths`](orbweave_paths::Paths), and carries out its outputs.
+//! Passes every packet through [`Paths`](orbweave_paths::Paths), and applies its outputs.
 
 use super::connection::{Connection, Segment};
 use super::dial::{Dial, Handshake};
 use crate::cluster::Cluster;
-use crate::cluster::event::Job;
+use crate::cluster::event::HostEvent;
 use crate::cluster::network::Packet;
 use crate::link::{Care, Parcel};
 use orbweave_core::Input;
@@ -12,10 +12,10 @@ use orbweave_paths::{Hop, Output, PathKind, Reason, Received, Route};
 use std::net::SocketAddr;
 
 const PACKET_BYTES: usize = 1_200;
-/// The header and tag of a QUIC packet.
+/// Size of a QUIC packet's header and authentication tag.
 const HEADER_BYTES: usize = 30;
 
-/// A UDP packet, or the several that carry one long message.
+/// A UDP packet, or the sequence of packets that carries one long message.
 #[derive(Debug, Clone)]
 pub(crate) struct Udp {
     from: SocketAddr,
@@ -89,7 +89,7 @@ impl Cluster {
         self.put_on_link(i, owner as u32, Care::Lossy, bytes as u32, udp);
     }
 
-    /// A packet arrives at a host's site. A frozen process loses it.
+    /// Handles a packet that arrives at a host's site. The packet is dropped if the process is frozen.
     pub(crate) fn receive_udp(&mut self, i: usize, udp: Udp) {
         let (now, Udp { from, to, frame, quic }) = (self.time, udp);
         let Some(network) = &mut self.paths else { return };
@@ -123,16 +123,18 @@ impl Cluster {
         let (packets, lost) = connection.receive(now, segment);
         self.send_segments(i, peer, lost);
         for packet in packets {
-            self.arrived(Parcel::new(peer as u32, i as u32, Care::Lossy, 0, packet));
+            self.handle_arrival(Parcel::new(peer as u32, i as u32, Care::Lossy, 0, packet));
         }
     }
 
-    /// The timer of a host's transport fires.
+    /// Handles the timer of a host's transport.
     pub(crate) fn wake_endpoint(&mut self, i: usize) {
         let (now, is_up) = (self.time, self.hosts[i].is_up());
-        let Some(endpoint) = self.endpoint(i).filter(|endpoint| endpoint.armed == Some(now)) else { return };
+        let Some(endpoint) = self.endpoint(i).filter(|endpoint| endpoint.timer_deadline == Some(now)) else {
+            return;
+        };
         if !is_up {
-            endpoint.armed = None;
+            endpoint.timer_deadline = None;
             return;
         }
         endpoint.paths.handle_timeout(now);
@@ -152,7 +154,7 @@ impl Cluster {
         dials.into_iter().for_each(|peer| self.advance_dial(i, peer));
         self.drain_paths(i);
         if let Some(endpoint) = self.endpoint(i) {
-            endpoint.armed = None;
+            endpoint.timer_deadline = None;
         }
         self.arm_endpoint(i);
     }
@@ -165,19 +167,21 @@ impl Cluster {
         self.arm_endpoint_by(i, due);
     }
 
-    /// Moves the timer forward to `due` or to the timeout of `Paths`, whose outputs make it due immediately.
+    /// Brings the timer forward to the earlier of `due` and the timeout of `Paths`. If `Paths` has pending
+    /// outputs, the timer is due immediately.
     fn arm_endpoint_by(&mut self, i: usize, due: Option<Mono>) {
         let now = self.time;
         let Some(endpoint) = self.endpoint(i) else { return };
-        let of_paths = if endpoint.paths.has_output() { Some(now) } else { endpoint.paths.next_timeout() };
-        let Some(at) = due.into_iter().chain(of_paths).min().map(|at| at.max(now)) else { return };
-        if endpoint.armed.is_none_or(|armed| at < armed) {
-            endpoint.armed = Some(at);
-            self.later(i, at.since(now), Job::Endpoint);
+        let paths_deadline =
+            if endpoint.paths.has_output() { Some(now) } else { endpoint.paths.next_timeout() };
+        let Some(at) = due.into_iter().chain(paths_deadline).min().map(|at| at.max(now)) else { return };
+        if endpoint.timer_deadline.is_none_or(|armed| at < armed) {
+            endpoint.timer_deadline = Some(at);
+            self.schedule_after(i, at.since(now), HostEvent::EndpointTimer);
         }
     }
 
-    /// A host gave a link up.
+    /// Closes a host's connection to a peer.
     pub(crate) fn close_connection(&mut self, i: usize, peer: usize) {
         let (now, id) = (self.time, self.hosts[peer].id);
         let Some(endpoint) = self.endpoint(i) else { return };
@@ -201,19 +205,19 @@ impl Cluster {
             Output::Send { to, frame } => self.send_udp(i, to, Some(frame), None),
             Output::Dial(peer) => self.host_of(&peer).into_iter().for_each(|peer| self.begin_dial(i, peer)),
             Output::Close(peer) => self.host_of(&peer).into_iter().for_each(|peer| self.unlink(i, peer)),
-            Output::PathChanged(peer) => self.follow_path(i, peer),
-            Output::Heard { peer } => {
+            Output::PathChanged(peer) => self.handle_path_change(i, peer),
+            Output::AliveWithoutPath { peer } => {
                 self.count_path_event("heard-only");
                 let now = self.hosts[i].now(self.time);
                 self.hosts[i].node.iter_mut().for_each(|node| node.heard_indirectly(now, peer));
-                self.drain(i);
+                self.drain_outputs(i);
             }
-            Output::Observed => self.publish_addresses(i),
+            Output::ObservedAddressesChanged => self.publish_addresses(i),
             Output::OpenTunnel(_) => {}
         }
     }
 
-    fn follow_path(&mut self, i: usize, peer: NodeId) {
+    fn handle_path_change(&mut self, i: usize, peer: NodeId) {
         let now = self.time;
         let report = self.endpoint(i).and_then(|endpoint| endpoint.paths.path_of(now, peer));
         let Some((report, rtt)) = report.and_then(|report| Some((report, report.rtt?))) else { return };
@@ -237,7 +241,7 @@ impl Cluster {
         let addresses: Vec<String> = [local].iter().chain(&public).map(ToString::to_string).collect();
         let now = self.hosts[i].now(self.time);
         self.hosts[i].node.as_mut().into_iter().for_each(|node| node.set_addresses(now, addresses.clone()));
-        self.drain(i);
+        self.drain_outputs(i);
     }
 
     fn connection(&mut self, i: usize, peer: usize) -> Option<&mut Connection> {

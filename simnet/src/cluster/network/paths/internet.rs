@@ -1,4 +1,4 @@
-//! Addresses, NAT and firewalls: which UDP packet reaches which host.
+//! Models addresses, NAT and firewalls, which determine whether a UDP packet reaches a host.
 
 use orbweave_model::Mono;
 use std::collections::{BTreeMap, BTreeSet};
@@ -8,22 +8,22 @@ use std::time::Duration;
 const PORT: u16 = 8081;
 /// The first port that a symmetric NAT allocates.
 const MAPPED_PORTS_FROM: u16 = 20_000;
-/// A NAT forgets a mapping after this long without an outgoing packet, as strict routers do.
+/// Time without an outgoing packet after which a NAT drops a mapping, as strict routers do.
 const MAPPING_TTL: Duration = Duration::from_secs(30);
 
-/// Both kinds accept packets only from addresses to which the host has sent recently.
+/// A kind of NAT. Both kinds accept packets only from addresses to which the host has recently sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Nat {
     /// One port for all destinations.
     Cone,
-    /// Another port for each.
+    /// A separate port for each destination.
     Symmetric,
 }
 
 #[derive(Debug, Clone, Default)]
 struct Site {
     nat: Option<Nat>,
-    /// Counts address changes, and is part of the public address.
+    /// Number of address changes. It is part of the public address.
     epoch: u8,
     /// The public port for each destination, and when it was last used.
     mappings: BTreeMap<SocketAddr, (u16, Mono)>,
@@ -33,27 +33,28 @@ struct Site {
 #[derive(Debug)]
 pub(super) struct Internet {
     sites: Vec<Site>,
-    /// Pairs between which nothing passes, in both orders.
-    apart: BTreeSet<(usize, usize)>,
+    /// Pairs of hosts between which all traffic is blocked, stored in both orders.
+    blocked_pairs: BTreeSet<(usize, usize)>,
 }
 
 impl Internet {
     pub fn new(hosts: usize) -> Self {
-        Self { sites: vec![Site::default(); hosts], apart: BTreeSet::new() }
+        Self { sites: vec![Site::default(); hosts], blocked_pairs: BTreeSet::new() }
     }
 
     pub fn set_nat(&mut self, host: usize, nat: Nat) {
         self.sites[host].nat = Some(nat);
     }
 
-    pub fn separate(&mut self, one: &[usize], other: &[usize]) {
-        self.apart.extend(one.iter().flat_map(|a| other.iter().flat_map(move |b| [(*a, *b), (*b, *a)])));
+    pub fn block_between(&mut self, one: &[usize], other: &[usize]) {
+        self.blocked_pairs
+            .extend(one.iter().flat_map(|a| other.iter().flat_map(move |b| [(*a, *b), (*b, *a)])));
     }
 
     /// Removes a host's NAT and firewall rules.
-    pub fn open(&mut self, host: usize) {
+    pub fn remove_restrictions(&mut self, host: usize) {
         self.sites[host].nat = None;
-        self.apart.retain(|(a, b)| *a != host && *b != host);
+        self.blocked_pairs.retain(|(a, b)| *a != host && *b != host);
     }
 
     pub fn change_address(&mut self, host: usize) {
@@ -62,11 +63,11 @@ impl Internet {
         site.mappings.clear();
     }
 
-    pub fn has_moved(&self, host: usize) -> bool {
+    pub fn has_changed_address(&self, host: usize) -> bool {
         self.sites[host].epoch != 0
     }
 
-    /// The address of a host's interface. Behind NAT nobody can reach it.
+    /// Returns the address of a host's interface. Behind NAT, this address is unreachable.
     pub fn local_address(&self, host: usize) -> SocketAddr {
         let [high, low] = (host as u16).to_be_bytes();
         match self.sites[host].nat {
@@ -75,9 +76,9 @@ impl Internet {
         }
     }
 
-    /// Whether a host can dial another without help.
+    /// Returns whether a host can dial another directly.
     pub fn can_dial(&self, from: usize, to: usize) -> bool {
-        self.sites[to].nat.is_none() && !self.apart.contains(&(from, to))
+        self.sites[to].nat.is_none() && !self.blocked_pairs.contains(&(from, to))
     }
 
     pub fn is_adjacent(&self, a: usize, b: usize) -> bool {
@@ -102,11 +103,12 @@ impl Internet {
         let IpAddr::V4(ip) = to.ip() else { return None };
         let [10, _, high, low] = ip.octets() else { return None };
         let owner = usize::from(u16::from_be_bytes([high, low]));
-        let passes = owner < self.sites.len() && owner != host && !self.apart.contains(&(host, owner));
+        let passes =
+            owner < self.sites.len() && owner != host && !self.blocked_pairs.contains(&(host, owner));
         passes.then(|| (owner, self.public_address(host, port)))
     }
 
-    /// Whether a packet that arrives at a host's site reaches its socket.
+    /// Returns whether a packet that arrives at a host's site reaches its socket.
     pub fn accepts(&self, now: Mono, host: usize, from: SocketAddr, to: SocketAddr) -> bool {
         let site = &self.sites[host];
         let live = site.mappings.get(&from).filter(|(_, used)| now.since(*used) < MAPPING_TTL);
@@ -131,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn a_nat_admits_only_responses_and_forgets_its_mappings() {
+    fn a_nat_admits_only_responses_and_expires_its_mappings() {
         for nat in [Nat::Cone, Nat::Symmetric] {
             let mut internet = Internet::new(3);
             internet.set_nat(0, nat);
@@ -146,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn an_old_address_reaches_nobody() {
+    fn an_old_address_is_unreachable() {
         let mut internet = Internet::new(2);
         let old = internet.local_address(1);
         internet.change_address(1);

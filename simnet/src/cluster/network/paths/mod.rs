@@ -11,7 +11,7 @@ mod graph;
 mod internet;
 
 pub(crate) use driver::Udp;
-pub(crate) use graph::is_judged;
+pub(crate) use graph::is_surplus_checked;
 
 use crate::cluster::{Cluster, luck};
 use crate::schedule::PathsPlan;
@@ -27,7 +27,7 @@ use orbweave_state::record::RecordKind;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
-/// The rate that a host relays for each neighbour: 100 Mbit/s.
+/// Bandwidth that a host relays for each neighbour: 100 Mbit/s.
 const RELAY_BYTES_PER_S: u64 = 12_500_000;
 
 /// The network of a run with paths, and each host's end of it.
@@ -35,14 +35,14 @@ pub(crate) struct PathNetwork {
     is_enabled: bool,
     internet: Internet,
     no_relay: BTreeSet<usize>,
-    /// `None` while a host is off.
+    /// The transport of each host, or `None` while the host is off.
     endpoints: Vec<Option<Endpoint>>,
-    /// The addresses of its peers that each host knows. They survive a restart, as its records do.
-    known: Vec<BTreeMap<usize, Vec<SocketAddr>>>,
+    /// The peer addresses that each host has. They survive a restart, as its records do.
+    known_addresses: Vec<BTreeMap<usize, Vec<SocketAddr>>>,
     /// The `--peer` flags of each host: together they span the network.
     seeds: Vec<Vec<usize>>,
     graph: Graph,
-    dials: u64,
+    last_dial_id: u64,
     /// How often each kind of path and fault occurred.
     pub coverage: BTreeMap<&'static str, u64>,
 }
@@ -52,12 +52,12 @@ struct Endpoint {
     paths: Paths,
     connections: BTreeMap<usize, Connection>,
     dials: BTreeMap<usize, Dial>,
-    /// The timer that counts; others are stale.
-    armed: Option<Mono>,
+    /// Deadline of the current timer. Timers with other deadlines are stale.
+    timer_deadline: Option<Mono>,
 }
 
 impl Cluster {
-    /// Switches path selection on. All hosts must be off.
+    /// Enables path selection. All hosts must be off.
     pub(crate) fn use_paths(&mut self, plan: &PathsPlan) {
         let hosts = |names: &[String]| names.iter().filter_map(|n| self.host_named(n)).collect::<Vec<_>>();
         let mut internet = Internet::new(self.hosts.len());
@@ -65,19 +65,19 @@ impl Cluster {
         hosts(&plan.cone_nat).into_iter().for_each(|i| internet.set_nat(i, Nat::Cone));
         for chain in plan.chains.iter().map(|chain| hosts(chain)) {
             for (k, host) in chain.iter().enumerate() {
-                internet.separate(&[*host], chain.get(k + 2..).unwrap_or_default());
+                internet.block_between(&[*host], chain.get(k + 2..).unwrap_or_default());
             }
         }
-        plan.apart.iter().for_each(|(one, other)| internet.separate(&hosts(one), &hosts(other)));
+        plan.apart.iter().for_each(|(one, other)| internet.block_between(&hosts(one), &hosts(other)));
         self.paths = Some(Box::new(PathNetwork {
             is_enabled: !plan.disabled,
             seeds: graph::spanning_seeds(&internet, &self.hosts),
             internet,
             no_relay: hosts(&plan.no_relay).into_iter().collect(),
             endpoints: self.hosts.iter().map(|_| None).collect(),
-            known: vec![BTreeMap::new(); self.hosts.len()],
+            known_addresses: vec![BTreeMap::new(); self.hosts.len()],
             graph: Graph::default(),
-            dials: 0,
+            last_dial_id: 0,
             coverage: BTreeMap::new(),
         }));
     }
@@ -93,8 +93,12 @@ impl Cluster {
             relay_bytes_per_s: (!network.no_relay.contains(&i)).then_some(RELAY_BYTES_PER_S),
         });
         paths.set_own_addresses(&[network.internet.local_address(i)]);
-        network.endpoints[i] =
-            Some(Endpoint { paths, connections: BTreeMap::new(), dials: BTreeMap::new(), armed: None });
+        network.endpoints[i] = Some(Endpoint {
+            paths,
+            connections: BTreeMap::new(),
+            dials: BTreeMap::new(),
+            timer_deadline: None,
+        });
     }
 
     pub(crate) fn close_endpoint(&mut self, i: usize) {
@@ -110,12 +114,13 @@ impl Cluster {
         }
     }
 
-    /// The address of a host's interface, if paths are simulated.
+    /// Returns the address of a host's interface, if paths are simulated.
     pub(crate) fn local_address(&self, i: usize) -> Option<SocketAddr> {
         Some(self.paths.as_ref()?.internet.local_address(i))
     }
 
-    /// Whether two hosts can open a TCP connection, as gossip does. Always, unless paths are simulated.
+    /// Returns whether two hosts can open a TCP connection, as gossip requires. Always true unless paths are
+    /// simulated.
     pub(crate) fn is_adjacent(&self, a: usize, b: usize) -> bool {
         self.paths.as_ref().is_none_or(|network| {
             let is_on = |i: usize| network.endpoints[i].is_some();
@@ -123,22 +128,23 @@ impl Cluster {
         })
     }
 
-    /// The path that a host has chosen to another, if paths are simulated and it has a link or hears it.
+    /// Returns the path that one host has chosen to another, if paths are simulated and it has a link to that
+    /// peer or receives packets from it.
     #[doc(hidden)]
     pub fn path(&self, from: usize, to: usize) -> Option<PathKind> {
         let endpoint = self.paths.as_ref()?.endpoints[from].as_ref()?;
         Some(endpoint.paths.path_of(self.time, self.hosts[to].id)?.path)
     }
 
-    /// Whether a bulk transfer gets through between two hosts now.
-    pub(crate) fn carries(&self, a: usize, b: usize) -> bool {
+    /// Returns whether a bulk transfer between two hosts can currently succeed.
+    pub(crate) fn has_data_path(&self, a: usize, b: usize) -> bool {
         match &self.paths {
             None => self.links.passes(self.time, a as u32, b as u32),
             Some(_) => self.connected(a, b) && self.path(a, b).is_some_and(|path| path != PathKind::None),
         }
     }
 
-    /// The host that is the first relay of the most links.
+    /// Returns the running host that is the first relay of the most links.
     #[doc(hidden)]
     pub fn busiest_relay(&self) -> Option<usize> {
         let mut users: BTreeMap<usize, usize> = BTreeMap::new();
@@ -152,14 +158,14 @@ impl Cluster {
         users.into_iter().filter(|(i, _)| self.hosts[*i].is_up()).max_by_key(|(_, n)| *n).map(|(i, _)| i)
     }
 
-    /// Gives a host, or its NAT, another IP address.
+    /// Assigns a new IP address to a host or to its NAT.
     #[doc(hidden)]
     pub fn change_address(&mut self, i: usize) {
         let Some(network) = &mut self.paths else { return };
         let before = network.internet.local_address(i);
         network.internet.change_address(i);
         network.count("address-change");
-        self.follow_interface(i, before);
+        self.handle_interface_change(i, before);
     }
 
     /// After healing, removes every NAT and firewall if some hosts could not link otherwise.
@@ -168,8 +174,8 @@ impl Cluster {
             for i in 0..self.hosts.len() {
                 let Some(network) = &mut self.paths else { return };
                 let before = network.internet.local_address(i);
-                network.internet.open(i);
-                self.follow_interface(i, before);
+                network.internet.remove_restrictions(i);
+                self.handle_interface_change(i, before);
             }
             self.count_path_event("opened-after-healing");
         }
@@ -177,9 +183,9 @@ impl Cluster {
     }
 
     /// Notifies a host if the address of its interface changed.
-    fn follow_interface(&mut self, i: usize, before: SocketAddr) {
+    fn handle_interface_change(&mut self, i: usize, before: SocketAddr) {
         self.disturb();
-        self.review_graph_soon();
+        self.invalidate_graph();
         let (now, Some(local)) = (self.time, self.local_address(i).filter(|local| *local != before)) else {
             return;
         };
@@ -192,7 +198,7 @@ impl Cluster {
     }
 
     /// Passes the addresses in a node record or summary that a host stores to its path selection.
-    pub(crate) fn note_addresses(&mut self, i: usize, envelope: &[u8]) {
+    pub(crate) fn learn_addresses_from_record(&mut self, i: usize, envelope: &[u8]) {
         let Some(record) = self.paths.as_ref().and_then(|_| self.read(envelope)) else { return };
         let addresses = match record.id().kind {
             RecordKind::NODE => NodeInfo::decode(record.body()).ok().map(|info| info.socket_addresses()),
@@ -204,11 +210,12 @@ impl Cluster {
         }
     }
 
-    /// Passes path selection an address from `--peer` or discovery. The node ignores it while it has a link,
-    /// even a silent one.
-    pub(crate) fn note_address(&mut self, i: usize, peer: usize, address: SocketAddr) {
+    /// Passes an address from `--peer` or discovery to path selection. The node ignores the address while it
+    /// has a link, even a silent one.
+    pub(crate) fn learn_address(&mut self, i: usize, peer: usize, address: SocketAddr) {
         let Some(network) = &self.paths else { return };
-        let others = network.known[i].get(&peer).into_iter().flatten().filter(|known| **known != address);
+        let others =
+            network.known_addresses[i].get(&peer).into_iter().flatten().filter(|known| **known != address);
         let addresses = [&address].into_iter().chain(others).copied().collect();
         self.set_known_addresses(i, peer, addresses);
     }
@@ -218,7 +225,7 @@ impl Cluster {
         if let Some(endpoint) = &mut network.endpoints[i] {
             endpoint.paths.set_peer_addresses(self.time, self.hosts[peer].id, &addresses);
         }
-        network.known[i].insert(peer, addresses);
+        network.known_addresses[i].insert(peer, addresses);
         self.arm_endpoint(i);
     }
 

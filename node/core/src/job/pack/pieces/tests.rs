@@ -1,31 +1,31 @@
-//! Packs in pieces are the packs that there always were.
+//! Tests that the streaming encoder and decoder match the in-memory pack format.
 
 use super::super::Outputs;
 use super::*;
 use proptest::prelude::*;
 
-/// A pack as it is written in pieces.
-fn written(outputs: &Outputs) -> Vec<u8> {
+/// Encodes a pack with the streaming encoder.
+fn encode_streaming(outputs: &Outputs) -> Vec<u8> {
     let mut bytes = head(outputs.tasks.len() as u64);
     for task in &outputs.tasks {
         let (stdout, stderr) = (task.stdout.len() as u64, task.stderr.len() as u64);
         let frame = Frame::new(task, stdout, stderr);
         let before = bytes.len() as u64;
-        for piece in [&frame.before, &task.stdout, &frame.between, &task.stderr, &frame.after] {
-            bytes.extend_from_slice(piece);
+        for chunk in [&frame.before, &task.stdout, &frame.between, &task.stderr, &frame.after] {
+            bytes.extend_from_slice(chunk);
         }
         assert_eq!(bytes.len() as u64 - before, frame.bytes(stdout, stderr));
     }
     bytes
 }
 
-/// Reads a pack that comes in pieces of this size.
+/// Decodes a pack that is fed in chunks of `size` bytes.
 fn read(bytes: &[u8], size: usize) -> Result<Outputs, WireError> {
     let (mut reader, mut tasks, mut task) = (Reader::default(), Vec::new(), TaskOutput::default());
-    for mut piece in bytes.chunks(size) {
+    for mut chunk in bytes.chunks(size) {
         loop {
-            let (length, part) = reader.feed(piece)?;
-            piece = &piece[length..];
+            let (length, part) = reader.feed(chunk)?;
+            chunk = &chunk[length..];
             match part {
                 Some(Part::Output(Stream::Stdout, more)) => task.stdout.extend_from_slice(more),
                 Some(Part::Output(Stream::Stderr, more)) => task.stderr.extend_from_slice(more),
@@ -33,7 +33,7 @@ fn read(bytes: &[u8], size: usize) -> Result<Outputs, WireError> {
                     let TaskOutput { stdout, stderr, .. } = std::mem::take(&mut task);
                     tasks.push(TaskOutput { stdout, stderr, ..end });
                 }
-                None if piece.is_empty() => break,
+                None if chunk.is_empty() => break,
                 None => {}
             }
         }
@@ -64,7 +64,7 @@ proptest! {
         size in 1..700_usize,
     ) {
         let bytes = outputs.encode();
-        prop_assert!(written(&outputs) == bytes);
+        prop_assert!(encode_streaming(&outputs) == bytes);
         prop_assert!(read(&bytes, size) == Ok(outputs));
         for end in [0, 1, bytes.len() / 2, bytes.len() - 1] {
             prop_assert!(read(&bytes[..end], size).is_err(), "cut at {end}");
@@ -90,7 +90,7 @@ proptest! {
 }
 
 #[test]
-fn keys_of_a_newer_version_are_passed_over() {
+fn keys_from_a_newer_version_are_skipped() {
     let known = Outputs { tasks: vec![TaskOutput { status: Some(-3), ..TaskOutput::default() }; 2] };
     // {0: [{0: -3, 2: '', 3: '', 4: 0, 9: [1, {"a": 1(null)}, 2.5]}, the same], 7: 'new'}
     let task = b"\xa5\x00\x22\x02\x40\x03\x40\x04\x00\x09\x83\x01\xa1\x61a\xc1\xf6\xf9\x41\x00";
@@ -102,7 +102,7 @@ fn keys_of_a_newer_version_are_passed_over() {
 }
 
 #[test]
-fn an_output_can_be_passed_over_by_whoever_knows_where_it_lies() {
+fn caller_can_skip_an_output() {
     let task =
         TaskOutput { status: Some(0), stdout: vec![7; 1_000], stderr: vec![8], ..TaskOutput::default() };
     let bytes = Outputs { tasks: vec![task] }.encode();

@@ -1,4 +1,4 @@
-//! Decides whether a drained node can be stopped, and words the reasons.
+//! Decides whether a drained node can be stopped, and formats the reasons.
 
 use super::StopReport;
 use orbweave_api::drain::{Blocker, DrainView};
@@ -6,44 +6,44 @@ use orbweave_core::durability::{GroupKind, GroupReport, Obstacle, Risk, RiskKind
 use orbweave_model::uses::SharedName;
 use orbweave_model::{Hash, NodeId, WorkloadName};
 
-/// Names in one sentence. The rest is counted.
+/// Maximum number of names that a message lists. Further names are only counted.
 const NAMED_MAX: usize = 5;
 
 /// The result of querying a node.
 #[derive(Debug, Clone)]
 pub enum Reply {
     Report(StopReport),
-    /// Its release does not know the query.
+    /// The node's release does not support the query.
     TooOld,
-    /// It is listed as alive, and did not respond.
-    Silent,
-    /// It is stopped or dead, and was not queried.
+    /// The node is listed as alive, but did not respond.
+    Unresponsive,
+    /// The node is stopped or dead, and was not queried.
     Gone,
 }
 
-/// Everything that the decision depends on.
+/// The inputs for deciding whether a drained node can be stopped.
 #[derive(Debug)]
 pub struct Facts {
     pub node: NodeId,
     pub name: String,
-    /// Of its cordon record.
+    /// The generation of the drained node's cordon record.
     pub generation: u64,
     pub is_drained: bool,
     pub keeps_data: bool,
     pub risks: Vec<Risk>,
-    /// The groups that it votes in or puts at risk.
+    /// The voter groups in which the drained node votes, or which it puts at risk.
     pub groups: Vec<GroupReport>,
-    /// Its secrets that lack copies on other nodes.
+    /// The drained node's secrets that lack copies on other nodes.
     pub secrets: Vec<(String, u32, bool)>,
     /// The components on the nodes in service, if all of them reported.
     pub components_elsewhere: Option<Vec<Hash>>,
-    /// The nodes on land that are alive and in service, with their zones.
+    /// The always-connected nodes that are alive and in service, with their zones.
     pub open_nodes: Vec<(NodeId, String)>,
-    /// Another node sees a live one that this node does not, which may be a spare.
+    /// Whether another node reports a live node that this node does not see, which may be a spare.
     pub misses_nodes: bool,
-    /// From the drained node.
-    pub own: Reply,
-    /// From the other nodes that act on the record, by name.
+    /// The reply from the drained node.
+    pub drained_reply: Reply,
+    /// The replies from the other nodes that act on the drain record, by node name.
     pub witnesses: Vec<(String, Reply)>,
 }
 
@@ -57,19 +57,19 @@ impl Facts {
         }
         self.assess_groups(&mut view);
         self.assess_secrets(&mut view);
-        self.assess_own(&mut view);
+        self.assess_drained_reply(&mut view);
         for (witness, reply) in &self.witnesses {
-            view.blockers.extend(self.unconfirmed(witness, reply));
+            view.blockers.extend(self.check_confirmation(witness, reply));
         }
         view
     }
 
-    fn unconfirmed(&self, node: &str, reply: &Reply) -> Option<Blocker> {
+    fn check_confirmation(&self, node: &str, reply: &Reply) -> Option<Blocker> {
         match reply {
             Reply::Report(report) if report.generation < self.generation => {
                 Some(Blocker::pending(format!("{node} has not received the drain record yet")))
             }
-            Reply::Silent => Some(Blocker::pending(format!("{node} does not respond"))),
+            Reply::Unresponsive => Some(Blocker::pending(format!("{node} does not respond"))),
             Reply::Report(_) | Reply::TooOld | Reply::Gone => None,
         }
     }
@@ -115,7 +115,7 @@ impl Facts {
                 Obstacle::HistoryFull => "deploy the workload again to have it replaced",
                 Obstacle::WaitingForVoter | Obstacle::NoQuorum => "another voter is unreachable",
             };
-            let (name, workloads) = (&self.name, some_of(&workloads));
+            let (name, workloads) = (&self.name, format_name_list(&workloads));
             view.notes.push(format!(
                 "{copies} copies of {workloads} remain while {name} is down. It stays a voter: {why}"
             ));
@@ -143,14 +143,14 @@ impl Facts {
             RiskKind::Moving => format!("{workload}: moving the copy off {name}"),
         };
         if !unreachable.is_empty() {
-            text.push_str(&format!("; unreachable: {}", some_of(&unreachable)));
+            text.push_str(&format!("; unreachable: {}", format_name_list(&unreachable)));
         }
         for voter in group.change.iter().flat_map(|change| &change.to) {
             if let VoterState::Copying(percent) = voter.state {
                 text.push_str(&format!("; {} has copied {percent} %", voter.name));
             }
         }
-        let restart = format!("start {} again", some_of(&unreachable));
+        let restart = format!("start {} again", format_name_list(&unreachable));
         let fix = obstacle.map(|obstacle| match obstacle {
             Obstacle::NoSpareNode if unreachable.is_empty() => {
                 "add a node to the mesh, or uncordon one; the data is then copied to it".to_owned()
@@ -190,12 +190,12 @@ impl Facts {
         }
     }
 
-    fn assess_own(&self, view: &mut DrainView) {
+    fn assess_drained_reply(&self, view: &mut DrainView) {
         let name = &self.name;
-        view.blockers.extend(self.unconfirmed(name, &self.own));
-        let report = match &self.own {
+        view.blockers.extend(self.check_confirmation(name, &self.drained_reply));
+        let report = match &self.drained_reply {
             Reply::Report(report) => report,
-            Reply::Silent => return,
+            Reply::Unresponsive => return,
             Reply::TooOld => {
                 return view.notes.push(format!(
                     "{name} is too old to report waiting messages: before you discard its disk, run `orbweave messages` there"
@@ -209,7 +209,7 @@ impl Facts {
         };
         let needed: Vec<String> = report.needed_by.iter().flatten().map(SharedName::display_owner).collect();
         if !needed.is_empty() && view.blockers.is_empty() {
-            let needed = some_of(&needed);
+            let needed = format_name_list(&needed);
             view.blockers
                 .push(Blocker::pending(format!("{name} reports that {needed} still needs its copy")));
         }
@@ -229,11 +229,12 @@ impl Facts {
             view.may_improve |= !self.keeps_data && !self.open_nodes.is_empty();
             view.notes.push(format!(
                 "no node in service has the components {}: if you discard the disk of {name}, deploy them again before they are needed",
-                some_of(&lone)
+                format_name_list(&lone)
             ));
         }
-        let texts =
-            |jobs: &[WorkloadName]| some_of(&jobs.iter().map(ToString::to_string).collect::<Vec<_>>());
+        let texts = |jobs: &[WorkloadName]| {
+            format_name_list(&jobs.iter().map(ToString::to_string).collect::<Vec<_>>())
+        };
         if !report.running_jobs.is_empty() {
             view.blockers.push(Blocker::pending(format!(
                 "unfinished jobs need {name} as a coordinator: {}; wait for them, or use `orbweave job cancel`",
@@ -249,7 +250,7 @@ impl Facts {
     }
 }
 
-fn some_of(names: &[String]) -> String {
+fn format_name_list(names: &[String]) -> String {
     match names.split_at_checked(NAMED_MAX) {
         Some((named, rest)) if !rest.is_empty() => format!("{} and {} more", named.join(", "), rest.len()),
         _ => names.join(", "),
@@ -274,7 +275,7 @@ mod tests {
             components_elsewhere: None,
             open_nodes: Vec::new(),
             misses_nodes: false,
-            own: Reply::Report(own),
+            drained_reply: Reply::Report(own),
             witnesses: Vec::new(),
         }
     }
@@ -289,13 +290,13 @@ mod tests {
         assert_eq!(blockers(&facts(seen(1))), ["a has not received the drain record yet"]);
         let mut facts = facts(seen(2));
         assert_eq!(facts.assess(), DrainView::default());
-        let replies = [Reply::Report(seen(2)), Reply::Report(seen(1)), Reply::Silent, Reply::TooOld];
+        let replies = [Reply::Report(seen(2)), Reply::Report(seen(1)), Reply::Unresponsive, Reply::TooOld];
         facts.witnesses = ["b", "c", "d", "e"].map(str::to_owned).into_iter().zip(replies).collect();
         assert_eq!(blockers(&facts), ["c has not received the drain record yet", "d does not respond"]);
     }
 
     #[test]
-    fn the_drained_node_may_know_better_that_it_is_a_voter() {
+    fn drained_node_blocks_if_it_reports_that_its_copy_is_needed() {
         let needed_by = Some(vec!["shop".parse().unwrap()]);
         let facts = facts(StopReport { generation: 2, needed_by, ..StopReport::default() });
         assert_eq!(blockers(&facts), ["a reports that shop still needs its copy"]);

@@ -1,7 +1,7 @@
-//! The body of a response, between its reader and a guest that may end at any time.
+//! A response body shared between its reader and a guest that may exit at any time.
 //!
-//! A stream that goes with its store looks like one that the guest has closed. So whether the body is whole is found out
-//! before the store goes, and what was written by then is kept for the reader.
+//! A stream that is dropped with its store is indistinguishable from one that the guest closed. Completeness
+//! is therefore determined before the store is dropped, and the data written so far is saved for the reader.
 
 use bytes::Bytes;
 use futures::FutureExt;
@@ -15,47 +15,55 @@ use tokio::sync::oneshot;
 use tokio::task::coop::unconstrained;
 use wasmtime_wasi_http::{Error, WasiBody};
 
-/// All that wasmtime holds of a guest's body: a piece, the trailers and the end.
-const FRAMES_HELD_MAX: usize = 3;
+/// Maximum number of frames that wasmtime buffers for a guest's body: one chunk, the trailers and the end
+/// marker.
+const BUFFERED_FRAMES_MAX: usize = 3;
 
-/// The reader's side.
+/// The reader's handle to the body.
 pub(super) struct SharedBody(Arc<Mutex<State>>);
 
-/// The guest's side, which must be dropped before its store.
-pub(super) struct Salvage(Weak<Mutex<State>>);
+/// The guest's handle to the body, which saves buffered frames for the reader on drop. Must be dropped before
+/// the store.
+pub(super) struct FlushGuard(Weak<Mutex<State>>);
 
 struct State {
     inner: WasiBody,
-    /// What its `content-length` still promises: whoever knows the length may not ask for the end.
-    left: Option<u64>,
-    /// Dropped when all was read, or nobody will.
+    /// Number of bytes still expected according to `content-length`. A reader that knows the length might
+    /// never poll for the end.
+    remaining_bytes: Option<u64>,
+    /// Dropped once the body has been read completely or abandoned.
     reader: Option<oneshot::Sender<Infallible>>,
 }
 
 impl SharedBody {
-    pub(super) fn new(inner: WasiBody, left: Option<u64>, reader: oneshot::Sender<Infallible>) -> Self {
-        let mut state = State { inner, left, reader: Some(reader) };
-        state.count(0);
+    pub(super) fn new(
+        inner: WasiBody,
+        remaining_bytes: Option<u64>,
+        reader: oneshot::Sender<Infallible>,
+    ) -> Self {
+        let mut state = State { inner, remaining_bytes, reader: Some(reader) };
+        state.count_bytes(0);
         Self(Arc::new(Mutex::new(state)))
     }
 
-    pub(super) fn salvage(&self) -> Salvage {
-        Salvage(Arc::downgrade(&self.0))
+    pub(super) fn flush_guard(&self) -> FlushGuard {
+        FlushGuard(Arc::downgrade(&self.0))
     }
 }
 
 impl State {
-    fn count(&mut self, bytes: usize) {
-        self.left = self.left.map(|left| left.saturating_sub(bytes as u64));
-        if self.left == Some(0) || self.inner.is_end_stream() {
+    fn count_bytes(&mut self, bytes: usize) {
+        self.remaining_bytes =
+            self.remaining_bytes.map(|remaining_bytes| remaining_bytes.saturating_sub(bytes as u64));
+        if self.remaining_bytes == Some(0) || self.inner.is_end_stream() {
             self.reader = None;
         }
     }
 
-    /// The frames that are there now, and an error behind them unless the body ends with them.
-    fn written(&mut self) -> Vec<Result<Frame<Bytes>, Error>> {
+    /// Takes the buffered frames, and appends an error unless they complete the body.
+    fn take_buffered_frames(&mut self) -> Vec<Result<Frame<Bytes>, Error>> {
         let mut frames = Vec::new();
-        for _ in 0..FRAMES_HELD_MAX {
+        for _ in 0..BUFFERED_FRAMES_MAX {
             match unconstrained(self.inner.frame()).now_or_never() {
                 Some(Some(Ok(frame))) => frames.push(Ok(frame)),
                 Some(None) => return frames,
@@ -67,13 +75,14 @@ impl State {
     }
 }
 
-/// A reader that waits loses its waker by this. It waits for the guest's end too, which follows.
-impl Drop for Salvage {
+/// Replacing the stream discards a waiting reader's waker. That is safe because the reader also waits for the
+/// guest's exit, which follows.
+impl Drop for FlushGuard {
     fn drop(&mut self) {
         let Some(state) = self.0.upgrade() else { return };
         let mut state = lock(&state);
         if state.reader.is_some() {
-            state.inner = StreamBody::new(futures::stream::iter(state.written())).boxed_unsync();
+            state.inner = StreamBody::new(futures::stream::iter(state.take_buffered_frames())).boxed_unsync();
         }
     }
 }
@@ -86,7 +95,7 @@ impl Body for SharedBody {
         let mut state = lock(&self.0);
         let frame = ready!(Pin::new(&mut state.inner).poll_frame(cx));
         match &frame {
-            Some(Ok(frame)) => state.count(frame.data_ref().map_or(0, Bytes::len)),
+            Some(Ok(frame)) => state.count_bytes(frame.data_ref().map_or(0, Bytes::len)),
             Some(Err(_)) | None => state.reader = None,
         }
         Poll::Ready(frame)

@@ -1,7 +1,7 @@
-//! `make MODULE.wasm COMPONENT.wasm`: a component of a module.
+//! `make MODULE.wasm COMPONENT.wasm` wraps a core module in a component.
 //!
-//! `make --world WIT-FILE… WORLD COMPONENT.wasm`: a component that imports all that a world
-//! names, each function of it, and does nothing.
+//! `make --world WIT-FILE… WORLD COMPONENT.wasm` creates a component that imports every function of a world
+//! and does nothing.
 
 use std::error::Error;
 use std::path::Path;

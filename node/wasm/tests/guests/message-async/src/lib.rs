@@ -1,6 +1,6 @@
-//! Handles messages by `wasmcloud:messaging/handler@0.3`. `retry` and `reject` are answered so. Any
-//! other text is asked of the topic `questions`, and what comes back, or why nothing does, is
-//! published to `reply-to` in a task that outlives the call.
+//! Test guest that handles messages through `wasmcloud:messaging/handler@0.3`. The bodies `retry` and
+//! `reject` return the corresponding error. Any other body is sent as a request to the topic `questions`, and
+//! the reply or error is published to `reply-to` in a task that outlives the call.
 
 use bindings::exports::wasmcloud::messaging::handler::Guest;
 use bindings::wasmcloud::messaging::consumer;
@@ -16,7 +16,7 @@ mod bindings {
     });
 }
 
-/// Waits for an answer so long.
+/// Timeout for a reply, in milliseconds.
 const ANSWER_MS: u32 = 500;
 
 struct MessageAsync;

@@ -1,8 +1,8 @@
-//! A program for `wasi:cli/run@0.3` that reads its arguments by WASI 0.2. Without any it counts the
-//! bytes of its standard input. `fail`, `exit` and `spin` do so; `tcp PORT`, `udp PORT` and
-//! `look-up NAME` try the network on this machine and write what they are told. `say NAME PORT TEXT` sends a
-//! text to a host and writes its answer. `put PATH TEXT`, `add PATH TEXT`, `get PATH`, `list PATH` and
-//! `fill PATH BYTES` do so with files of the first folder that it has.
+//! Test program for `wasi:cli/run@0.3` that reads its arguments through WASI 0.2. Without arguments it counts
+//! the bytes of its standard input. `fail` returns an error, `exit` exits, and `spin` loops forever.
+//! `tcp PORT`, `udp PORT` and `look-up NAME` try the local network and print the result. `say NAME PORT TEXT`
+//! sends text to a host and prints the response. `put PATH TEXT`, `add PATH TEXT`, `get PATH`, `list PATH`
+//! and `fill PATH BYTES` operate on files in the first preopened directory.
 
 use bindings::exports::wasi::cli0_3_0::run::Guest;
 use bindings::wasi::cli0_2_12::environment;

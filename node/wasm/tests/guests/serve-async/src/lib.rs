@@ -1,5 +1,5 @@
-//! Answers HTTP requests by `wasi:http/handler@0.3`, and reads its environment by WASI 0.2, as
-//! components do whose libraries are of several ages. The path says what it does.
+//! Test guest that serves HTTP through `wasi:http/handler@0.3` and reads its environment through WASI 0.2,
+//! like a component that mixes old and new libraries. The request path selects the behaviour.
 
 use bindings::exports::wasi::http::handler::Guest;
 use bindings::wasi::cli0_2_12::{environment, exit};
@@ -38,7 +38,7 @@ mod bindings {
     });
 }
 
-/// A read asks for this much at once.
+/// Maximum number of bytes per read.
 const READ_MAX: usize = 1 << 16;
 
 struct ServeAsync;
@@ -47,7 +47,7 @@ impl Guest for ServeAsync {
     async fn handle(request: Request) -> Result<Response, ErrorCode> {
         let path = request.get_path_with_query().unwrap_or_default();
         match path.as_str() {
-            // Gives the body back piece by piece, while it still comes.
+            // Echoes the body chunk by chunk while it is still arriving.
             "/echo" => {
                 let (mut body, _) = Request::consume_body(request, wit_future::new(|| Ok(())).1);
                 let (mut writer, reader) = wit_stream::new();
@@ -62,12 +62,12 @@ impl Guest for ServeAsync {
                 });
                 Ok(respond(Fields::new(), reader))
             }
-            // Hands the body on without touching it, and is done.
+            // Forwards the body without reading it, and returns.
             "/pass" => {
                 let (body, _) = Request::consume_body(request, wit_future::new(|| Ok(())).1);
                 Ok(respond(Fields::new(), body))
             }
-            // Sets as many headers of different names as it may.
+            // Sets as many distinct headers as the host allows.
             "/headers" => {
                 let headers = Fields::new();
                 let mut set = 0;
@@ -105,8 +105,8 @@ async fn print(text: &str) {
     let _ = written.await;
 }
 
-/// Prints the path, and answers as the query says, in the words of the guest `answer-as-asked`: `status=304`,
-/// `bytes=70000`, `chunked`, `body=half`, and `then=exit0`, `exit1` or `trap`.
+/// Prints the path and responds as the query specifies, with the same options as the guest `answer-as-asked`:
+/// `status=304`, `bytes=70000`, `chunked`, `body=half`, and `then=exit0`, `exit1` or `trap`.
 async fn as_asked(path: &str) -> Response {
     print(&format!("{path}\n")).await;
     let query = path.split_once('?').map_or("", |(_, query)| query);
@@ -123,7 +123,8 @@ async fn as_asked(path: &str) -> Response {
     let (mut writer, body) = wit_stream::new();
     let (trailers_writer, trailers) = wit_future::new(no_trailers);
     wit_bindgen::spawn_local(async move {
-        // Before the body, as SDKs do: then only the stream says whether the body is whole.
+        // Write the trailers before the body, as SDKs do, so that only the stream shows whether the body is
+        // complete.
         let _ = trailers_writer.write(Ok(None)).await;
         writer.write_all(vec![b'x'; if is_whole { bytes } else { bytes / 2 }]).await;
         if is_whole {
@@ -141,7 +142,7 @@ async fn as_asked(path: &str) -> Response {
     response
 }
 
-/// Passes on what a URL answers, as `/fetch/http://127.0.0.1:8080/a`.
+/// Proxies the response of the URL in the path, for example `/fetch/http://127.0.0.1:8080/a`.
 async fn fetch(path: &str) -> Result<Response, ErrorCode> {
     let url = path.trim_start_matches("/fetch/");
     let (scheme, rest) = url.split_once("://").ok_or(ErrorCode::HttpRequestUriInvalid)?;

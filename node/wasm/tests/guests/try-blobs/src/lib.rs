@@ -1,8 +1,8 @@
-//! A program that does something with a container of objects and writes what it is told. Its arguments are the
-//! container's name and one of `put NAME TEXT`, `late-put NAME TEXT` (it writes before the container has the value),
-//! `drop NAME TEXT` (it does not finish the value), `fill NAME MIB`, `early-fill NAME MIB`, `sum NAME` (length and sum of
-//! all bytes), `get NAME FIRST LAST`, `info NAME`, `list`, `delete NAME…`, `copy NAME CONTAINER NAME`,
-//! `move NAME CONTAINER NAME`, `clear`.
+//! Test program that performs one operation on an object container and prints the result. Its arguments are
+//! the container's name and one of `put NAME TEXT`, `late-put NAME TEXT` (writes before passing the value to
+//! the container), `drop NAME TEXT` (does not finish the value), `fill NAME MIB`, `early-fill NAME MIB`,
+//! `sum NAME` (length and sum of all bytes), `get NAME FIRST LAST`, `info NAME`, `list`, `delete NAME…`,
+//! `copy NAME CONTAINER NAME`, `move NAME CONTAINER NAME`, `clear`.
 
 use bindings::exports::wasi::cli::run::Guest;
 use bindings::wasi::blobstore::blobstore::{self, ObjectId};
@@ -36,7 +36,7 @@ mod bindings {
 
 struct TryBlobs;
 
-/// What `fill` writes at once.
+/// The chunk that `fill` writes repeatedly.
 const PIECE: [u8; 4_096] = [7; 4_096];
 
 impl Guest for TryBlobs {

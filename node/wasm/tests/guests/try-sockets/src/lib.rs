@@ -1,6 +1,6 @@
-//! A program for `wasi:cli/run@0.2` that tries the network on this machine and writes what it is
-//! told: `tcp PORT`, `udp PORT`, `look-up NAME`, `say NAME PORT TEXT`, which sends a text to a host and writes
-//! its answer, `listen`, and `make N`, which keeps as many sockets as it gets.
+//! Test program for `wasi:cli/run@0.2` that tries the local network and prints the result. Its commands are
+//! `tcp PORT`, `udp PORT`, `look-up NAME`, `say NAME PORT TEXT` (sends text to a host and prints the
+//! response), `listen`, and `make N` (creates and holds up to N sockets).
 
 use bindings::exports::wasi::cli::run::Guest;
 use bindings::wasi::cli::{environment, stdout};

@@ -1,7 +1,7 @@
-//! A program that does something with a key-value store and writes what it is told. Its arguments are the
-//! draft, `1` or `2`, the store's name, and one of `get KEY`, `set KEY VALUE`, `delete KEY`, `add KEY N`,
-//! `keys`, and with draft 2 `swap KEY VALUE` and `late-swap KEY VALUE`, between whose two steps the value is
-//! changed.
+//! Test program that performs one operation on a key-value store and prints the result. Its arguments are the
+//! draft (`1` or `2`), the store's name, and one of `get KEY`, `set KEY VALUE`, `delete KEY`, `add KEY N` or
+//! `keys`. Draft 2 also has `swap KEY VALUE` and `late-swap KEY VALUE`, which changes the value between the
+//! read and the swap.
 
 use bindings::exports::wasi::cli::run::Guest;
 use bindings::wasi::cli::{environment, stdout};

@@ -1,0 +1,77 @@
+//! Formats orbital elements as two TLE lines. Records store elements in this form, even if they were given in
+//! another.
+
+use crate::Elements;
+use crate::tle::{DAY_NS, checksum};
+
+/// Resolution of the epoch field: 10⁻⁸ days.
+const EPOCH_UNIT_NS: i128 = DAY_NS / 100_000_000;
+/// Years that the two-digit year field can represent.
+const YEARS: std::ops::Range<i128> = 1_970..2_057;
+/// Alpha-5 letters, which replace the first two digits of catalogue numbers from 100,000 upwards.
+const ALPHA5_LETTERS: &[u8] = b"ABCDEFGHJKLMNPQRSTUVWXYZ";
+
+impl Elements {
+    /// Formats the elements as two TLE lines. Values are rounded to the format's precision, which shifts the
+    /// position by metres. A catalogue number above 339,999 is written as 0, which does not affect
+    /// propagation. Returns `None` if a value cannot be represented.
+    pub fn lines(&self) -> Option<[String; 2]> {
+        let number = self.catalog_number_field();
+        let line1 = format!(
+            "1 {number}U          {}  .00000000  00000-0 {} 0    0",
+            self.epoch_field()?,
+            self.drag_field()?
+        );
+        let eccentricity = format!("{:.7}", self.eccentricity);
+        let line2 = format!(
+            "2 {number} {:>8.4} {:>8.4} {} {:>8.4} {:>8.4} {:>11.8}    0",
+            self.inclination_deg,
+            self.node_deg,
+            eccentricity.strip_prefix("0.")?,
+            self.perigee_deg,
+            self.mean_anomaly_deg,
+            self.mean_motion
+        );
+        let lines = [line1, line2].map(|line| format!("{line}{}", checksum(&line)));
+        // Parse the result to reject values that are not finite, negative, or too long for their columns.
+        Elements::parse_all(&lines.join("\n")).is_ok().then_some(lines)
+    }
+
+    fn catalog_number_field(&self) -> String {
+        let (tens, rest) = (self.catalog_number / 10_000, self.catalog_number % 10_000);
+        let letter = (tens as usize).checked_sub(10).and_then(|at| ALPHA5_LETTERS.get(at));
+        match letter {
+            Some(letter) => format!("{}{rest:04}", char::from(*letter)),
+            None if tens < 10 => format!("{:05}", self.catalog_number),
+            None => "00000".to_owned(),
+        }
+    }
+
+    /// Formats the epoch as a two-digit year, the day of the year, and a fraction of the day.
+    fn epoch_field(&self) -> Option<String> {
+        let units = (self.epoch_ns + EPOCH_UNIT_NS / 2).div_euclid(EPOCH_UNIT_NS);
+        let (mut day, fraction) = (units.div_euclid(100_000_000), units.rem_euclid(100_000_000));
+        for year in YEARS {
+            // Every fourth year in this range is a leap year.
+            let days = if year % 4 == 0 { 366 } else { 365 };
+            if (0..days).contains(&day) {
+                return Some(format!("{:02}{:03}.{fraction:08}", year % 100, day + 1));
+            }
+            day -= days;
+        }
+        None
+    }
+
+    /// Formats the drag term as five digits with an implied leading decimal point, and a base-10 exponent.
+    fn drag_field(&self) -> Option<String> {
+        let scientific = format!("{:.4e}", self.bstar.abs());
+        let (digits, exponent) = scientific.split_once('e')?;
+        let exponent = exponent.parse::<i32>().ok()? + 1;
+        if self.bstar == 0.0 || exponent < -9 {
+            return Some(" 00000-0".to_owned());
+        }
+        let sign = if self.bstar < 0.0 { '-' } else { ' ' };
+        let (exponent_sign, exponent) = (if exponent < 0 { '-' } else { '+' }, exponent.abs());
+        (exponent < 10).then(|| format!("{sign}{}{exponent_sign}{exponent}", digits.replace('.', "")))
+    }
+}

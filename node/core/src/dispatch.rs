@@ -1,0 +1,62 @@
+//! Dispatches incoming messages from other nodes to the subsystem that handles them.
+
+use crate::durability::extension::Extension;
+use crate::io::BatchId;
+use crate::letter::Letter;
+use crate::node::Node;
+use orbweave_model::NodeId;
+
+impl Node {
+    /// Sends the messages that were waiting for `batch` to be persisted. Returns whether there were any.
+    pub(crate) fn send_committed(&mut self, batch: BatchId) -> bool {
+        let Some(messages) = self.ctx.take_committed_messages(batch) else { return false };
+        for (to, peer_message) in messages {
+            if let Letter::Job(message) = &peer_message {
+                self.jobs.on_committed(&mut self.ctx, message);
+            }
+            self.ctx.send(to, peer_message);
+        }
+        true
+    }
+
+    /// Handles a message from a peer. Returns whether it affected anything other than shared stores.
+    ///
+    /// A message that cannot be decoded is corrupt or from a newer version, and is ignored. A peer that needs
+    /// a response retries.
+    pub(crate) fn on_peer_message(&mut self, from: NodeId, bytes: &[u8]) -> bool {
+        match Letter::decode(bytes) {
+            Ok(Letter::Registers(messages)) => {
+                self.with_registers(|registers, ctx, view| {
+                    registers.handle_messages(ctx, view, from, messages);
+                });
+                false
+            }
+            Ok(peer_message) => {
+                self.dispatch_message(from, peer_message);
+                true
+            }
+            Err(_) => Extension::decode(bytes).is_ok_and(|message| self.on_extension(from, message)),
+        }
+    }
+
+    fn dispatch_message(&mut self, from: NodeId, peer_message: Letter) {
+        match peer_message {
+            Letter::Job(message) => self.on_job_message(from, message),
+            Letter::Vault(message) => {
+                self.with_leases(|leases, ctx, view| leases.handle_message(ctx, view, from, message));
+            }
+            Letter::Custody(message) => {
+                self.with_messages(|messages, ctx, view| messages.handle_message(ctx, view, from, message));
+            }
+            // Register messages to this node itself take a separate path.
+            Letter::Registers(_) => {}
+        }
+    }
+
+    /// Handles the messages that this node sent to itself, until none are left.
+    pub(crate) fn drain_loopback_messages(&mut self) {
+        while let Some(peer_message) = self.ctx.next_loopback_message() {
+            self.dispatch_message(self.ctx.me, peer_message);
+        }
+    }
+}

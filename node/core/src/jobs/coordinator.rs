@@ -1,0 +1,447 @@
+//! The job coordinator role: stores a job's ticket, inputs and outputs, and a Paxos register for each batch.
+
+mod admission;
+mod election;
+mod name_conflict;
+mod recovery;
+mod replication;
+mod restoring;
+
+use crate::context::Context;
+use crate::entry::Entry;
+use crate::io::{Output, Write};
+use crate::job::message::{JobMessage, StewardMessage};
+use crate::job::outcome::{Conclusion, JobReport, LotReport, REASON_BYTES_MAX, Receipt};
+use crate::job::ticket::{JobSpec, LOTS_MAX, Pack, STEWARDS_MAX};
+use crate::job::{Kept, LISTED_MAX};
+use crate::jobs::Jobs;
+use crate::jobs::leader::Leadership;
+use crate::jobs::view::View;
+use minicbor::bytes::ByteVec;
+use orbweave_model::{Hash, Mono, NodeId, Wall, WorkloadName, wire};
+use orbweave_state::record::Record;
+use orbweave_trust::Release;
+use recovery::Recovery;
+use replication::JobReplication;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Maximum number of tombstones, which reserve the names of evicted jobs.
+const TOMBSTONES_MAX: usize = 65_536;
+/// Maximum amount by which a ballot may exceed the promised one. Ballots grow in small steps, so a larger
+/// jump is forged.
+const BALLOT_AHEAD_MAX: u64 = 1 << 20;
+/// Maximum number of conclusions on one node that wait for their batch's output.
+const PENDING_CONCLUSIONS_MAX: usize = 4 * LOTS_MAX as usize;
+/// Time within which peers correct a clock that jumped ahead. No job is deleted sooner than this.
+const CLOCK_CORRECTION_TIME: Duration = Duration::from_secs(3_600);
+/// Time for which a job's data is retained after its deadline, or its end.
+pub(super) const JOB_RETENTION: Duration = Duration::from_secs(24 * 3_600);
+
+/// The Paxos register of one batch: the accepted conclusion and its ballot.
+#[derive(Debug, Clone)]
+pub(crate) struct Register {
+    pub ballot: u64,
+    pub conclusion: Conclusion,
+    /// Whether the register is persisted. It is not reported before then.
+    pub is_durable: bool,
+}
+
+/// This node's state as a coordinator of one job.
+#[derive(Debug)]
+pub(crate) struct JobCoordinator {
+    pub ticket: Record,
+    pub spec: Arc<JobSpec>,
+    /// The verified release of the job's component. `None` if it is no longer accepted.
+    pub release: Option<Release>,
+    /// Blobs that must be fetched before this node confirms that it has the job.
+    pub missing: BTreeSet<Hash>,
+    /// Whether the fetch of a missing blob failed and has not been retried.
+    has_failed_fetch: bool,
+    /// Nodes to notify once the job is durable on this node.
+    pub awaiting_ack: BTreeSet<NodeId>,
+    /// Nodes that requested a report before the job was durable.
+    pub awaiting_report: BTreeSet<NodeId>,
+    /// Digests of this job's tickets that were queued for writing.
+    written_tickets: BTreeSet<Hash>,
+    /// Whether the job and all its inputs are persisted. Until then this node makes no promises, because a
+    /// crash would lose them with the job.
+    pub is_durable: bool,
+    /// Whether the newest ticket, which may cancel the job, is persisted.
+    pub is_newest_durable: bool,
+    /// Distinguishes the job from others of its name.
+    pub identity: Hash,
+    pub promised: u64,
+    pub registers: BTreeMap<u32, Register>,
+    /// When this node last received a message from the leader.
+    pub leader_last_seen: Mono,
+    /// Set while this node is the leader or a candidate.
+    pub leadership: Option<Leadership>,
+    /// Whether no promise has been made yet, so that this node may lead under the first ballot, once.
+    pub is_new: bool,
+    /// Whether another job was submitted under the same name.
+    has_name_conflict: bool,
+    /// The identity and ticket of the job that each other coordinator has under this name.
+    conflicting_jobs: BTreeMap<NodeId, (Hash, Record)>,
+    /// Whether a leader with a majority has been seen, so that no other job can take the name.
+    pub is_accepted: bool,
+    /// Whether all batches are concluded.
+    pub is_finished: bool,
+    pub expires_at: Wall,
+    /// When this process received or restored the job.
+    known_since: Mono,
+    /// Set while this node may have lost promises or conclusions that it acknowledged.
+    recovery: Option<Recovery>,
+    pub replication: JobReplication,
+}
+
+impl JobCoordinator {
+    fn new(ticket: Record, spec: Arc<JobSpec>, release: Option<Release>, now: Mono) -> Self {
+        let expires_at = spec.deadline + JOB_RETENTION;
+        Self {
+            identity: spec.identity(&ticket.id().author),
+            known_since: now,
+            ticket,
+            spec,
+            release,
+            missing: BTreeSet::new(),
+            has_failed_fetch: false,
+            awaiting_ack: BTreeSet::new(),
+            awaiting_report: BTreeSet::new(),
+            written_tickets: BTreeSet::new(),
+            is_durable: false,
+            is_newest_durable: false,
+            promised: 0,
+            registers: BTreeMap::new(),
+            leader_last_seen: now,
+            leadership: None,
+            is_new: true,
+            has_name_conflict: false,
+            conflicting_jobs: BTreeMap::new(),
+            is_accepted: false,
+            is_finished: false,
+            expires_at,
+            recovery: None,
+            replication: JobReplication::default(),
+        }
+    }
+
+    /// Returns the coordinator that owns a ballot. Ballots are assigned round-robin.
+    pub fn ballot_owner(&self, ballot: u64) -> NodeId {
+        self.spec.stewards[(ballot % self.spec.stewards.len() as u64) as usize]
+    }
+
+    /// Returns the lowest ballot of `me` that is above the promised ballot.
+    fn next_ballot(&self, me: NodeId) -> u64 {
+        let after = (1..=STEWARDS_MAX as u64).map(|n| self.promised.saturating_add(n));
+        after.into_iter().find(|ballot| self.ballot_owner(*ballot) == me).unwrap_or(self.promised)
+    }
+
+    /// Returns whether a ballot is higher than any that honest coordinators could reach.
+    pub fn is_implausible_ballot(&self, ballot: u64) -> bool {
+        ballot > self.promised.saturating_add(BALLOT_AHEAD_MAX)
+    }
+
+    /// Returns whether a receipt belongs to this batch of this job, and is within the limits.
+    pub fn is_valid_receipt(&self, batch: u32, receipt: &Receipt) -> bool {
+        self.spec.is_valid_receipt(receipt, self.identity, batch)
+    }
+
+    pub fn other_coordinators(&self, me: NodeId) -> Vec<NodeId> {
+        self.spec.stewards.iter().copied().filter(|coordinator| *coordinator != me).collect()
+    }
+
+    /// Returns the hashes of the blobs that this node stores for the job.
+    pub fn blobs(&self) -> BTreeSet<Hash> {
+        let component = self.release.iter().map(|release| release.statement().blake3);
+        let outputs = self.registers.values().filter_map(|register| match &register.conclusion {
+            Conclusion::Ran(receipt) => Receipt::peek(receipt).map(|receipt| receipt.output.hash),
+            _ => None,
+        });
+        self.spec.inputs.iter().map(|pack| pack.hash).chain(component).chain(outputs).collect()
+    }
+
+    fn reports(&self) -> Vec<LotReport> {
+        let durable = self.registers.iter().filter(|(_, register)| register.is_durable);
+        let report = |(batch, register): (&u32, &Register)| LotReport {
+            lot: *batch,
+            ballot: register.ballot,
+            conclusion: register.conclusion.clone(),
+        };
+        durable.map(report).collect()
+    }
+}
+
+/// A conclusion that is waiting for its batch's output to be fetched.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum PendingConclusion {
+    /// A conclusion that the given leader requested this node to record.
+    Record(WorkloadName, LotReport, NodeId),
+    /// A receipt that this node, as the leader, proposes once it has the output.
+    Propose { job: WorkloadName, batch: u32, worker: NodeId, receipt: ByteVec },
+}
+
+impl Jobs {
+    /// Handles the result of a blob fetch.
+    pub fn on_blob(&mut self, ctx: &mut Context, view: &View<'_>, hash: Hash, outcome: &Result<(), String>) {
+        let waiting = self.awaiting_output.remove(&hash).unwrap_or_default();
+        let mut is_of_job = !waiting.is_empty();
+        for pending in waiting {
+            match pending {
+                // If the fetch failed, the leader repeats its request.
+                PendingConclusion::Record(job, batch, leader) if outcome.is_ok() => {
+                    self.write_register(ctx, &job, batch, leader)
+                }
+                PendingConclusion::Record(..) => {}
+                PendingConclusion::Propose { job, batch, worker, receipt } => {
+                    self.on_output_fetched(ctx, view, (&job, batch), worker, receipt, outcome.is_ok())
+                }
+            }
+        }
+        if outcome.is_err() {
+            let affected =
+                self.coordinated.values_mut().filter(|coordinator| coordinator.missing.contains(&hash));
+            affected.for_each(|coordinator| coordinator.has_failed_fetch = true);
+            return;
+        }
+        let mut complete = Vec::new();
+        for (name, coordinator) in &mut self.coordinated {
+            if coordinator.missing.remove(&hash) {
+                is_of_job = true;
+                if coordinator.missing.is_empty() {
+                    complete.push(name.clone());
+                }
+            }
+        }
+        if is_of_job {
+            ctx.share(hash, true);
+        }
+        complete.iter().for_each(|name| self.persist_ticket(ctx, name));
+    }
+
+    /// Fetches a batch's output from its worker or the other coordinators, and queues `pending` until it
+    /// arrives. Returns `false` if the queue is full.
+    pub(super) fn await_output(
+        &mut self,
+        ctx: &mut Context,
+        job: &WorkloadName,
+        worker: NodeId,
+        output: Pack,
+        pending: PendingConclusion,
+    ) -> bool {
+        let Some(coordinator) = self.coordinated.get(job) else { return false };
+        let mut providers = vec![worker];
+        providers.extend(coordinator.other_coordinators(ctx.me));
+        let count: usize = self.awaiting_output.values().map(Vec::len).sum();
+        if count >= PENDING_CONCLUSIONS_MAX {
+            return false;
+        }
+        let is_fetching = self.awaiting_output.contains_key(&output.hash);
+        let waiting = self.awaiting_output.entry(output.hash).or_default();
+        if !waiting.contains(&pending) {
+            waiting.push(pending);
+        }
+        if !is_fetching {
+            ctx.emit(Output::Fetch { hash: output.hash, size: output.size, providers });
+        }
+        true
+    }
+
+    fn persist_ticket(&mut self, ctx: &mut Context, name: &WorkloadName) {
+        let Some(coordinator) = self.coordinated.get_mut(name) else { return };
+        let entry = Kept::Ticket(coordinator.ticket.bytes().to_vec().into());
+        let (awaiting_ack, digest) =
+            (std::mem::take(&mut coordinator.awaiting_ack), coordinator.ticket.digest());
+        coordinator.written_tickets.insert(digest);
+        self.persist(ctx, Kept::key(name, "ticket"), entry);
+        for to in awaiting_ack {
+            ctx.send_after_commit(to, JobMessage::Taken(name.clone(), digest, None));
+        }
+    }
+
+    fn persist(&mut self, ctx: &mut Context, key: Vec<u8>, entry: Kept) {
+        ctx.write(Write::PutEntry { key, value: wire::encode(&Entry::Job(entry)) });
+    }
+
+    /// Handles the leader's request to record a conclusion. A receipt is recorded only after its output has
+    /// been fetched.
+    pub(super) fn on_record(
+        &mut self,
+        ctx: &mut Context,
+        from: NodeId,
+        name: WorkloadName,
+        report: LotReport,
+    ) {
+        let Some(coordinator) = self.coordinated.get_mut(&name).filter(|coordinator| coordinator.can_vote())
+        else {
+            return;
+        };
+        if report.ballot < coordinator.promised {
+            let promised = coordinator.promised;
+            return self.send_to_coordinator(ctx, from, &name, StewardMessage::Outdated(promised));
+        }
+        let is_invalid = coordinator.ballot_owner(report.ballot) != from
+            || coordinator.is_implausible_ballot(report.ballot);
+        if is_invalid || report.lot >= coordinator.spec.lots() {
+            return;
+        }
+        (coordinator.leader_last_seen, coordinator.is_accepted) = (ctx.now.mono, true);
+        match &report.conclusion {
+            Conclusion::Ran(receipt) => {
+                let Ok((worker, receipt)) = Receipt::open(receipt, ctx.mesh, &name, &*ctx.check) else {
+                    return;
+                };
+                // The first leader checked that the signer was an eligible worker. Later leaders can only
+                // propose the recorded receipt again, so rejecting it here would block the batch forever.
+                if coordinator.is_valid_receipt(report.lot, &receipt) {
+                    let pending = PendingConclusion::Record(name.clone(), report, from);
+                    self.await_output(ctx, &name, worker, receipt.output, pending);
+                }
+            }
+            Conclusion::GivenUp(why) | Conclusion::NotRun(why) if why.len() > REASON_BYTES_MAX => {}
+            Conclusion::GivenUp(_) | Conclusion::NotRun(_) | Conclusion::Cancelled => {
+                self.write_register(ctx, &name, report, from)
+            }
+        }
+    }
+
+    fn write_register(&mut self, ctx: &mut Context, name: &WorkloadName, report: LotReport, leader: NodeId) {
+        let Some(coordinator) = self.coordinated.get_mut(name).filter(|coordinator| coordinator.can_vote())
+        else {
+            return;
+        };
+        if report.ballot < coordinator.promised {
+            return;
+        }
+        let known = coordinator.registers.get(&report.lot);
+        if let Some(known) = known.filter(|known| known.ballot >= report.ballot) {
+            let is_same = known.ballot == report.ballot && known.conclusion == report.conclusion;
+            let is_durable = known.is_durable;
+            if is_same && is_durable {
+                return self.send_to_coordinator(
+                    ctx,
+                    leader,
+                    name,
+                    StewardMessage::Recorded(report.lot, report.ballot),
+                );
+            }
+            // Otherwise the register is being written, or was recovered from another coordinator.
+            if !is_same {
+                return;
+            }
+        }
+        let LotReport { lot: number, ballot, ref conclusion } = report;
+        let register = Register { ballot, conclusion: conclusion.clone(), is_durable: false };
+        coordinator.registers.insert(number, register);
+        coordinator.promised = coordinator.promised.max(ballot);
+        let entry = Kept::Lot(name.clone(), report);
+        self.persist(ctx, Kept::key(name, &number.to_string()), entry);
+        self.send_to_coordinator_after_commit(ctx, leader, name, StewardMessage::Recorded(number, ballot));
+    }
+
+    /// Marks state as durable when a message that was waiting for its write is sent.
+    pub fn on_committed(&mut self, ctx: &mut Context, message: &JobMessage) {
+        match message {
+            JobMessage::Taken(name, digest, None) => {
+                let (me, now) = (ctx.me, ctx.now.mono);
+                let Some(coordinator) = self.coordinated.get_mut(name) else { return };
+                if !coordinator.written_tickets.contains(digest) {
+                    // A different job had this name when the write started.
+                    return;
+                }
+                if !std::mem::replace(&mut coordinator.is_durable, true) {
+                    // The job could not have a leader before now, so start the leader timeout.
+                    coordinator.leader_last_seen = now;
+                }
+                coordinator.is_newest_durable |= coordinator.ticket.digest() == *digest;
+                // Nodes whose requests arrived during the write.
+                let awaiting_ack = if coordinator.is_newest_durable {
+                    std::mem::take(&mut coordinator.awaiting_ack)
+                } else {
+                    BTreeSet::new()
+                };
+                let (name, digest) = (name.clone(), *digest);
+                let awaiting_report = std::mem::take(&mut coordinator.awaiting_report);
+                let leads_first = std::mem::take(&mut coordinator.is_new)
+                    && coordinator.promised == 0
+                    && coordinator.ballot_owner(0) == me;
+                if leads_first {
+                    coordinator.leadership = Some(Leadership::candidate(0, now));
+                }
+                for to in awaiting_ack {
+                    ctx.send(to, JobMessage::Taken(name.clone(), digest, None));
+                }
+                for to in awaiting_report {
+                    self.on_report_request(ctx, to, &name, u32::MAX);
+                }
+                if leads_first {
+                    self.request_followers(ctx, &name);
+                }
+            }
+            JobMessage::Among(name, _, StewardMessage::Recorded(batch, ballot)) => {
+                let coordinator = self.coordinated.get_mut(name);
+                let register = coordinator.and_then(|coordinator| coordinator.registers.get_mut(batch));
+                if let Some(register) = register.filter(|register| register.ballot == *ballot) {
+                    register.is_durable = true;
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// Marks a job as finished and persists that. All its batches are concluded, so it needs no leader.
+    pub(super) fn finish_job(&mut self, ctx: &mut Context, name: &WorkloadName) {
+        let Some(coordinator) = self.coordinated.get_mut(name) else { return };
+        coordinator.is_finished = true;
+        self.persist(ctx, Kept::key(name, "over"), Kept::Over(name.clone()));
+    }
+
+    /// Removes expired tombstones, so that their job names can be reused.
+    fn expire_tombstones(&mut self, ctx: &mut Context) {
+        let wall = ctx.wall();
+        if self.tombstones.is_empty() || ctx.now.mono < Mono(0) + CLOCK_CORRECTION_TIME {
+            return;
+        }
+        let free = self.tombstones.iter().filter(|(_, until)| **until <= wall);
+        for name in free.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
+            self.tombstones.remove(&name);
+            ctx.write(Write::DropEntry { key: Kept::key(&name, "gone") });
+        }
+    }
+
+    fn remove_job(&mut self, ctx: &mut Context, view: &View<'_>, name: &WorkloadName) {
+        let Some(coordinator) = self.coordinated.remove(name) else { return };
+        let mut others: BTreeSet<Hash> = self.coordinated.values().flat_map(JobCoordinator::blobs).collect();
+        others.extend(view.mesh.local_outputs());
+        for hash in coordinator.blobs().difference(&others) {
+            ctx.share(*hash, false);
+        }
+        let batches = coordinator.registers.keys().map(ToString::to_string);
+        for suffix in batches.chain(["ticket", "promised", "over"].map(str::to_owned)) {
+            ctx.write(Write::DropEntry { key: Kept::key(name, &suffix) });
+        }
+    }
+
+    /// Returns whether this node coordinates a job with this name.
+    pub fn coordinates(&self, name: &WorkloadName) -> bool {
+        self.coordinated.contains_key(name)
+    }
+
+    /// Returns the persisted state of the named job or, without a name, of the newest jobs that this node
+    /// coordinates.
+    pub fn reports(&self, ctx: &Context, name: Option<&WorkloadName>) -> Vec<JobReport> {
+        let selected = self.coordinated.iter().filter(|(job, _)| name.is_none_or(|name| *job == name));
+        let mut durable: Vec<&JobCoordinator> =
+            selected.map(|(_, job)| job).filter(|job| job.is_durable).collect();
+        durable.sort_by_key(|coordinator| std::cmp::Reverse(coordinator.ticket.hlc()));
+        let report = |coordinator: &JobCoordinator| JobReport {
+            steward: ctx.me,
+            ticket: coordinator.ticket.bytes().to_vec().into(),
+            lots: coordinator.reports(),
+            running: coordinator.leadership.as_ref().map(Leadership::running).unwrap_or_default(),
+            waits: coordinator.leadership.as_ref().and_then(|lead| lead.wait_reason.clone()),
+        };
+        durable.into_iter().take(LISTED_MAX).map(report).collect()
+    }
+}

@@ -1,0 +1,160 @@
+//! Admits jobs that are sent to this node as a coordinator: validates each ticket, and fetches the job's
+//! component and inputs.
+
+use super::{JobCoordinator, TOMBSTONES_MAX};
+use crate::context::Context;
+use crate::event::{Event, EventKind};
+use crate::io::Output;
+use crate::job::message::{JobMessage, StewardMessage, name_taken};
+use crate::job::ticket::{JobSpec, Pack};
+use crate::job::{JOBS_MAX, Kept};
+use crate::jobs::Jobs;
+use crate::jobs::tickets::TicketError;
+use crate::jobs::view::View;
+use orbweave_model::{Hash, NodeId, WorkloadName};
+use orbweave_state::record::Record;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// Why this node refuses to coordinate a job.
+#[derive(Debug, thiserror::Error)]
+enum TakeError {
+    #[error("{}", name_taken(.name))]
+    NameTaken { name: WorkloadName },
+    #[error(
+        "a job named {name} has already finished, and is not run again; its output was deleted to free \
+         capacity for other jobs"
+    )]
+    Forgotten { name: WorkloadName },
+    #[error("node {} already coordinates {JOBS_MAX} unfinished jobs", .node.short())]
+    TooManyRunning { node: NodeId },
+    #[error("node {} has reached its limit of stored job names", .node.short())]
+    TooManyForgotten { node: NodeId },
+    #[error(transparent)]
+    Ticket(#[from] TicketError),
+}
+
+impl Jobs {
+    /// Handles a request to coordinate the job with this ticket.
+    pub(in crate::jobs) fn on_admit_request(
+        &mut self,
+        ctx: &mut Context,
+        view: &View<'_>,
+        from: NodeId,
+        bytes: &[u8],
+    ) {
+        let (name, ticket, spec) = match view.verify_ticket(ctx, bytes) {
+            Ok(examined) => examined,
+            Err(why) => {
+                let event = Event::new(EventKind::JobRefused, "a job was refused").about(from);
+                return ctx.notify(event.because(why.to_string()));
+            }
+        };
+        let digest = ticket.digest();
+        let refusal = match self.admit_job(ctx, view, from, &name, ticket, spec) {
+            Ok(true) => None,
+            Ok(false) => return,
+            Err(why) => Some(why.to_string()),
+        };
+        ctx.send(from, JobMessage::Taken(name, digest, refusal));
+    }
+
+    /// Starts to admit a job. Returns `true` if it is already durable on this node with all its blobs.
+    fn admit_job(
+        &mut self,
+        ctx: &mut Context,
+        view: &View<'_>,
+        from: NodeId,
+        name: &WorkloadName,
+        ticket: Record,
+        spec: Arc<JobSpec>,
+    ) -> Result<bool, TakeError> {
+        if let Some(known) = self.coordinated.get_mut(name) {
+            if known.identity != spec.identity(&ticket.id().author) {
+                known.has_name_conflict = true;
+                if known.missing.is_empty() || !known.has_failed_fetch {
+                    return Err(TakeError::NameTaken { name: name.clone() });
+                }
+                // The stored job has made no promises and cannot fetch its blobs, so the new job replaces it.
+                view.check_admission(ctx, &ticket, &spec)?;
+                self.remove_job(ctx, view, name);
+                return self.admit_job(ctx, view, from, name, ticket, spec);
+            }
+            known.awaiting_ack.insert(from);
+            if spec.cancelled && !known.spec.cancelled {
+                (known.ticket, known.spec, known.is_newest_durable) = (ticket, spec, false);
+                // If blobs are still missing, the ticket is written once they have arrived.
+                if known.missing.is_empty() {
+                    self.persist_ticket(ctx, name);
+                }
+                return Ok(false);
+            }
+            if known.is_durable && !known.can_vote() {
+                return Ok(false);
+            }
+            if known.is_durable {
+                let (promised, is_newest) = (known.promised, known.is_newest_durable);
+                if promised > 0 && known.ballot_owner(0) == from {
+                    // The sender may intend to lead under the first ballot, which is already superseded.
+                    self.send_to_coordinator(ctx, from, name, StewardMessage::Outdated(promised));
+                }
+                return Ok(is_newest);
+            }
+            self.fetch_for_job(ctx, from, name);
+            return Ok(false);
+        }
+        if self.tombstones.contains_key(name) {
+            return Err(TakeError::Forgotten { name: name.clone() });
+        }
+        let release = view.check_admission(ctx, &ticket, &spec)?;
+        self.ensure_job_capacity(ctx, view)?;
+        let component = release.statement().blake3;
+        let recovery = self.recovery_for_received(view, &ticket);
+        let mut coordinator = JobCoordinator::new(ticket, spec, Some(release), ctx.now.mono);
+        // A job that this node coordinated before it lost its store has already had a leader.
+        (coordinator.is_new, coordinator.recovery) = (recovery.is_none(), recovery);
+        coordinator.missing =
+            coordinator.spec.inputs.iter().map(|pack| pack.hash).chain([component]).collect();
+        coordinator.awaiting_ack.insert(from);
+        self.coordinated.insert(name.clone(), coordinator);
+        self.fetch_for_job(ctx, from, name);
+        Ok(false)
+    }
+
+    /// Evicts the oldest finished job if the job limit is reached. Its name stays reserved; otherwise a
+    /// coordinator that missed its end would have it run again.
+    fn ensure_job_capacity(&mut self, ctx: &mut Context, view: &View<'_>) -> Result<(), TakeError> {
+        if self.coordinated.len() < JOBS_MAX {
+            return Ok(());
+        }
+        let finished = self.coordinated.iter().filter(|(_, coordinator)| coordinator.is_finished);
+        let first =
+            finished.min_by_key(|(_, coordinator)| coordinator.ticket.hlc()).map(|(name, _)| name.clone());
+        let first = first.ok_or(TakeError::TooManyRunning { node: ctx.me })?;
+        if self.tombstones.len() >= TOMBSTONES_MAX {
+            return Err(TakeError::TooManyForgotten { node: ctx.me });
+        }
+        if let Some(until) = self.coordinated.get(&first).map(|coordinator| coordinator.expires_at) {
+            self.persist(ctx, Kept::key(&first, "gone"), Kept::Gone(first.clone(), until));
+            self.tombstones.insert(first.clone(), until);
+        }
+        self.remove_job(ctx, view, &first);
+        Ok(())
+    }
+
+    /// Fetches the job's missing component and inputs from the sender or the other coordinators.
+    fn fetch_for_job(&mut self, ctx: &mut Context, from: NodeId, name: &WorkloadName) {
+        let Some(coordinator) = self.coordinated.get_mut(name) else { return };
+        coordinator.has_failed_fetch = false;
+        let Some(release) = &coordinator.release else { return };
+        let mut providers = vec![from];
+        providers.extend(coordinator.other_coordinators(ctx.me));
+        let component = Pack { hash: release.statement().blake3, size: release.statement().size };
+        let packs: BTreeMap<Hash, u64> =
+            coordinator.spec.inputs.iter().chain([&component]).map(|pack| (pack.hash, pack.size)).collect();
+        let missing = packs.into_iter().filter(|(hash, _)| coordinator.missing.contains(hash));
+        for (hash, size) in missing.collect::<Vec<_>>() {
+            ctx.emit(Output::Fetch { hash, size, providers: providers.clone() });
+        }
+    }
+}

@@ -1,0 +1,195 @@
+//! Recovers a coordinator whose store was lost or restored from a backup, and which may therefore have lost
+//! promises and conclusions.
+//!
+//! The other coordinators send it the jobs that they share with it, so that losing the stores one after
+//! another loses no job. It counts towards no majority until enough of them have reported their state that
+//! one of them took part in every decision that it lost.
+//!
+//! Coordinators of the first release do not respond. Among them, a coordinator that lost its store takes no
+//! part in older jobs.
+
+use super::{JOB_RETENTION, JobCoordinator, Kept, Register};
+use crate::context::Context;
+use crate::context::STATE_LOSS_DETECTION_TIME;
+use crate::job::message::{JobMessage, StewardMessage};
+use crate::job::outcome::LotReport;
+use crate::jobs::Jobs;
+use crate::jobs::view::View;
+use minicbor::bytes::ByteVec;
+use orbweave_model::{Mono, NodeId, WorkloadName};
+use orbweave_state::record::Record;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// Delay before a request to an unresponsive coordinator is repeated.
+const RETRY_AFTER: Duration = Duration::from_secs(5);
+
+/// The recovery state of a coordinator that does not count towards a majority yet.
+#[derive(Debug)]
+pub(crate) enum Recovery {
+    /// The node has just started. Until this time, peers may report an incarnation that is missing from its
+    /// store.
+    Starting(Mono),
+    /// The node is requesting the state of the other coordinators.
+    Querying {
+        last_request: Option<Mono>,
+        /// The coordinators that responded, and whether the state of each is complete.
+        responses: BTreeMap<NodeId, bool>,
+    },
+}
+
+impl Recovery {
+    fn start() -> Self {
+        Self::Querying { last_request: None, responses: BTreeMap::new() }
+    }
+}
+
+impl JobCoordinator {
+    /// Returns whether this coordinator counts towards a majority: the job is durable here, and no recovery
+    /// is pending.
+    pub fn can_vote(&self) -> bool {
+        self.is_durable && self.recovery.is_none()
+    }
+
+    /// Returns whether the responses intersect every majority that this coordinator may have been part of, or
+    /// all other coordinators have responded.
+    fn has_enough_responses(&self, responses: &BTreeMap<NodeId, bool>) -> bool {
+        let coordinators = self.spec.stewards.len();
+        let complete = responses.values().filter(|is_complete| **is_complete).count();
+        responses.len() + 1 >= coordinators || complete > coordinators - self.spec.majority()
+    }
+
+    pub(super) fn all_registers(&self) -> Vec<LotReport> {
+        let report = |(batch, register): (&u32, &Register)| LotReport {
+            lot: *batch,
+            ballot: register.ballot,
+            conclusion: register.conclusion.clone(),
+        };
+        self.registers.iter().map(report).collect()
+    }
+}
+
+impl Jobs {
+    /// Returns the recovery that a newly received job needs, if its ticket predates a loss of this node's
+    /// store.
+    pub(super) fn recovery_for_received(&self, view: &View<'_>, ticket: &Record) -> Option<Recovery> {
+        view.store_lost_at.filter(|at| ticket.hlc().wall <= *at).map(|_| Recovery::start())
+    }
+
+    /// Returns the initial recovery state of a job that was restored from disk.
+    pub(super) fn recovery_for_restored(&self, ctx: &Context, view: &View<'_>, ticket: &Record) -> Recovery {
+        self.recovery_for_received(view, ticket)
+            .unwrap_or(Recovery::Starting(ctx.now.mono + STATE_LOSS_DETECTION_TIME))
+    }
+
+    /// Starts recovery for all jobs, after a peer reported an incarnation that is missing from the store.
+    pub fn start_recovery(&mut self) {
+        for coordinator in self.coordinated.values_mut() {
+            (coordinator.recovery, coordinator.leadership) = (Some(Recovery::start()), None);
+        }
+    }
+
+    /// Requests lost jobs from a newly connected peer, if this node lost its store within the job retention
+    /// time.
+    pub fn request_lost_jobs(&mut self, ctx: &mut Context, view: &View<'_>, peer: NodeId) {
+        if view.store_lost_at.is_some_and(|at| ctx.wall() < at + JOB_RETENTION) {
+            ctx.send(peer, JobMessage::Forgot);
+        }
+    }
+
+    /// Returns the tickets of the jobs that this node coordinates together with `peer`, which has lost its
+    /// store.
+    pub fn tickets_shared_with(&mut self, peer: NodeId) -> Vec<ByteVec> {
+        let shared =
+            self.coordinated.values_mut().filter(|coordinator| coordinator.spec.stewards.contains(&peer));
+        let ticket = |coordinator: &mut JobCoordinator| {
+            coordinator.replication.on_store_lost(peer);
+            coordinator.can_vote().then(|| coordinator.ticket.bytes().to_vec().into())
+        };
+        shared.filter_map(ticket).collect()
+    }
+
+    pub(super) fn tick_recoveries(&mut self, ctx: &mut Context) {
+        let (now, me) = (ctx.now.mono, ctx.me);
+        let mut requests = Vec::new();
+        for (name, coordinator) in
+            self.coordinated.iter_mut().filter(|(_, coordinator)| coordinator.is_durable)
+        {
+            let others = coordinator.other_coordinators(me);
+            match &mut coordinator.recovery {
+                Some(Recovery::Starting(until)) if now >= *until => coordinator.recovery = None,
+                Some(Recovery::Querying { .. }) if others.is_empty() => coordinator.recovery = None,
+                Some(Recovery::Querying { last_request, responses })
+                    if last_request.is_none_or(|last_request| now >= last_request + RETRY_AFTER) =>
+                {
+                    *last_request = Some(now);
+                    let silent = others.into_iter().filter(|other| !responses.contains_key(other));
+                    requests.extend(silent.map(|other| (other, name.clone())));
+                }
+                _ => {}
+            }
+        }
+        for (other, name) in requests {
+            self.send_to_coordinator(ctx, other, &name, StewardMessage::Recall);
+        }
+    }
+
+    /// Handles a recovery request from a coordinator that lost its state.
+    pub(in crate::jobs) fn on_recovery_request(
+        &mut self,
+        ctx: &mut Context,
+        from: NodeId,
+        name: &WorkloadName,
+    ) {
+        let Some(coordinator) = self.coordinated.get(name).filter(|coordinator| coordinator.is_durable)
+        else {
+            return;
+        };
+        if !coordinator.spec.stewards.contains(&from)
+            || matches!(coordinator.recovery, Some(Recovery::Starting(_)))
+        {
+            return;
+        }
+        let promised = coordinator.promised;
+        let recalled =
+            StewardMessage::Recalled(promised, coordinator.all_registers(), coordinator.can_vote());
+        // Registers that are not yet durable become durable no later than this entry.
+        self.persist(ctx, Kept::key(name, "promised"), Kept::Promised(name.clone(), promised));
+        self.send_to_coordinator_after_commit(ctx, from, name, recalled);
+    }
+
+    /// Handles a recovery response, with another coordinator's promise and recorded conclusions.
+    pub(in crate::jobs) fn on_recovery_response(
+        &mut self,
+        ctx: &Context,
+        from: NodeId,
+        name: &WorkloadName,
+        promised: u64,
+        batches: Vec<LotReport>,
+        is_complete: bool,
+    ) {
+        let now = ctx.now.mono;
+        let Some(coordinator) = self.coordinated.get_mut(name) else { return };
+        if !coordinator.spec.stewards.contains(&from) || coordinator.is_implausible_ballot(promised) {
+            return;
+        }
+        let Some(Recovery::Querying { last_request, mut responses }) = coordinator.recovery.take() else {
+            return;
+        };
+        let promised = batches.iter().map(|batch| batch.ballot).fold(promised, u64::max);
+        coordinator.promised = coordinator.promised.max(promised);
+        for LotReport { lot: batch, ballot, conclusion } in batches {
+            let is_newer = coordinator.registers.get(&batch).is_none_or(|known| known.ballot < ballot);
+            if is_newer && batch < coordinator.spec.lots() {
+                // The output is not stored here, so the leader must have the conclusion recorded again.
+                coordinator.registers.insert(batch, Register { ballot, conclusion, is_durable: false });
+            }
+        }
+        responses.insert(from, is_complete);
+        if coordinator.has_enough_responses(&responses) {
+            coordinator.leader_last_seen = now;
+        } else {
+            coordinator.recovery = Some(Recovery::Querying { last_request, responses });
+        }
+    }
+}

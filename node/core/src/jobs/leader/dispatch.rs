@@ -1,0 +1,140 @@
+//! Dispatches the batches of a job: to the leader's own node first, then to the less busy of two random
+//! nodes. A worker's window grows with each batch that it finishes, until it reports that it is busy.
+
+use super::{DispatchedBatch, REFUSAL_ROUNDS_MAX};
+use crate::context::Context;
+use crate::cordon::Service;
+use crate::job::message::JobMessage;
+use crate::job::outcome::Conclusion;
+use crate::jobs::Jobs;
+use crate::jobs::coordinator::JobCoordinator;
+use crate::jobs::view::View;
+use orbweave_model::{NodeId, WorkloadName};
+use orbweave_state::membership::MemberState;
+use rand::RngExt;
+
+impl Jobs {
+    /// Dispatches as many ready batches as the workers' windows allow.
+    pub(in crate::jobs) fn dispatch(&mut self, ctx: &mut Context, view: &View<'_>, name: &WorkloadName) {
+        let (now, wall, me) = (ctx.now.mono, ctx.wall(), ctx.me);
+        let Some(coordinator) = self.coordinated.get(name) else { return };
+        let Some(leadership) = coordinator.leadership.as_ref().filter(|leadership| leadership.is_elected)
+        else {
+            return;
+        };
+        if coordinator.spec.cancelled {
+            return self.cancel_batches(ctx, name);
+        }
+        if coordinator.spec.deadline <= wall {
+            // Batches that are already running may finish.
+            for batch in leadership.ready.union(&leadership.awaiting_input).copied().collect::<Vec<_>>() {
+                self.abandon_batch(ctx, name, batch, "the job's deadline has passed");
+            }
+            return;
+        }
+        if leadership.ready.is_empty() {
+            return;
+        }
+        let mut workers = self.eligible_workers(ctx, view, coordinator);
+        if workers.is_empty() {
+            let is_backing_off =
+                |node: &NodeId| leadership.refused_until.get(node).is_some_and(|until| *until > now);
+            workers = view.gateways_for(&coordinator.spec);
+            workers.retain(|node| !is_backing_off(node));
+        }
+        if workers.is_empty() {
+            return self.wait_for_workers(ctx, name);
+        }
+        loop {
+            let Some((leadership, _)) = self.leadership_mut(name) else { return };
+            leadership.all_refused = false;
+            let Some(batch) = leadership.ready.first().copied() else { return };
+            let has_capacity = |worker: &NodeId| {
+                leadership.windows.get(worker).is_none_or(|w| w.used < w.size && w.paused_until <= now)
+            };
+            let ready: Vec<NodeId> = workers.iter().copied().filter(has_capacity).collect();
+            if ready.is_empty() {
+                return;
+            }
+            let used = |worker: &NodeId| leadership.windows.get(worker).map_or(0, |window| window.used);
+            let loads: Vec<u32> = ready.iter().map(used).collect();
+            let worker = if ready.contains(&me) {
+                me
+            } else {
+                let mut draw = || ctx.rng.random_range(0..ready.len());
+                let (one, other) = (draw(), draw());
+                ready[if loads[other] < loads[one] { other } else { one }]
+            };
+            let Some((leadership, _)) = self.leadership_mut(name) else { return };
+            leadership.ready.remove(&batch);
+            leadership.window(worker).used += 1;
+            self.send_batch(ctx, name, batch, worker);
+        }
+    }
+
+    /// Concludes all remaining batches of a cancelled job, and stops those that are running.
+    fn cancel_batches(&mut self, ctx: &mut Context, name: &WorkloadName) {
+        let Some((leadership, spec)) = self.leadership_mut(name) else { return };
+        let running = leadership.dispatched.clone();
+        let batches = (0..spec.lots()).filter(|batch| !leadership.proposals.contains_key(batch));
+        for batch in batches.collect::<Vec<_>>() {
+            self.propose(ctx, name, batch, Conclusion::Cancelled);
+            if let Some(run) = running.get(&batch) {
+                ctx.send(run.worker, JobMessage::Over(name.clone(), batch));
+            }
+        }
+    }
+
+    /// Handles a job that no node can run at the moment. Abandons its batches after all eligible nodes have
+    /// refused it repeatedly, except that a job with a source job is retried until its deadline.
+    fn wait_for_workers(&mut self, ctx: &mut Context, name: &WorkloadName) {
+        let now = ctx.now.mono;
+        let Some((leadership, spec)) = self.leadership_mut(name) else { return };
+        leadership.refused_until.retain(|_, until| *until > now);
+        if leadership.refused_until.is_empty() {
+            leadership.wait_reason =
+                Some("no live node in service meets the job's label and resource requirements".to_owned());
+            return;
+        }
+        if !leadership.dispatched.is_empty() || std::mem::replace(&mut leadership.all_refused, true) {
+            return;
+        }
+        leadership.refusal_rounds += 1;
+        if leadership.refusal_rounds >= REFUSAL_ROUNDS_MAX && spec.source.is_none() {
+            let why = leadership.wait_reason.clone().unwrap_or_default();
+            for batch in leadership.ready.clone() {
+                self.abandon_batch(ctx, name, batch, &why);
+            }
+        }
+    }
+
+    pub(super) fn send_batch(&mut self, ctx: &mut Context, name: &WorkloadName, batch: u32, worker: NodeId) {
+        let now = ctx.now.mono;
+        let Some(coordinator) = self.coordinated.get_mut(name) else { return };
+        let Some(leadership) = &mut coordinator.leadership else { return };
+        leadership.ever_sent.insert(batch);
+        let run = leadership.dispatched.entry(batch).or_insert(DispatchedBatch {
+            worker,
+            dispatched_at: now,
+            last_request: now,
+            last_seen: now,
+        });
+        (run.worker, run.last_request) = (worker, now);
+        let ticket =
+            leadership.ticket_sent_to.insert(worker).then(|| coordinator.ticket.bytes().to_vec().into());
+        let input = leadership.source_outputs.for_batch(&coordinator.spec, batch).and_then(Result::ok);
+        ctx.send(worker, JobMessage::Run(name.clone(), batch, ticket, input));
+    }
+
+    /// Returns the nodes that could run a job, regardless of their current load.
+    fn eligible_workers(&self, ctx: &Context, view: &View<'_>, coordinator: &JobCoordinator) -> Vec<NodeId> {
+        let Some(leadership) = &coordinator.leadership else { return Vec::new() };
+        let is_available = |node: &NodeId| {
+            view.mesh.state(*node) == MemberState::Alive
+                && view.mesh.service(*node) == Service::Open
+                && leadership.refused_until.get(node).is_none_or(|until| *until <= ctx.now.mono)
+        };
+        let all = view.nodes.iter().filter(|(node, _)| is_available(node));
+        view.filter_eligible(coordinator, all.map(|(node, info)| (*node, &**info)).collect())
+    }
+}

@@ -1,0 +1,72 @@
+//! Detects state loss and duplicate identities. Peers send a node the records of its other incarnations, and
+//! the node raises its generation above them. See [`crate::identity`].
+
+use crate::event::{Event, EventKind};
+use crate::identity::Claimant;
+use crate::io::Output;
+use crate::node::Node;
+use crate::node::records::encode_datagram;
+use crate::protocol::body::NodeBody;
+use orbweave_model::Wall;
+use orbweave_state::record::Record;
+
+impl Node {
+    /// Sends the stored node record back to the author of `received`, if the stored record is from a
+    /// different incarnation with an equal or higher generation.
+    pub(crate) fn report_other_incarnation(&mut self, received: &Record) {
+        let Some(known) = self.records.store().get(received.id()) else { return };
+        let (Ok(known_body), Ok(received_body)) =
+            (NodeBody::from_record(known), NodeBody::from_record(received))
+        else {
+            return;
+        };
+        let (before, now) = (&known_body.info, &received_body.info);
+        if known_body.incarnation != received_body.incarnation && before.generation >= now.generation {
+            let to = received.id().author.into();
+            if let Some(bytes) = encode_datagram(known) {
+                self.ctx.emit(Output::Datagram { to, bytes });
+            }
+        }
+    }
+
+    /// Handles a node record signed with this node's key, which may come from another incarnation.
+    pub(crate) fn on_own_node_record(&mut self, record: &Record) {
+        let Ok(body) = NodeBody::from_record(record) else { return };
+        let (other, incarnation) = (&body.info, body.incarnation);
+        if incarnation == self.identity.own {
+            return;
+        }
+        if record.hlc().wall <= self.ctx.max_plausible_time() {
+            self.ctx.hlc.observe(record.hlc());
+        }
+        if self.identity.record_incarnation(incarnation, other.generation) {
+            self.on_state_lost();
+        }
+        if other.generation < self.info.generation {
+            return;
+        }
+        match self.identity.on_conflict(incarnation, record.hlc()) {
+            Claimant::Past => {}
+            Claimant::Younger => {
+                let text = "another process is running with this node's key; it started later and will exit by \
+                     itself";
+                self.ctx.notify(Event::new(EventKind::Twin, text));
+            }
+            Claimant::Older => {
+                let text = "another process is running with this node's key; it started earlier, so this process \
+                     exits";
+                return self.ctx.notify(Event::new(EventKind::Twin, text));
+            }
+        }
+        self.membership.outgrow(self.ctx.now.mono, other.generation);
+        // Membership emits an event for the new generation, which causes it to be published.
+        self.drain_membership();
+        self.identity.mark_superseded(self.ctx.hlc.last());
+    }
+
+    /// Returns the start time of an older process that runs with this node's key, if there is one. This
+    /// process must then exit.
+    pub fn twin(&self) -> Option<Wall> {
+        self.identity.duplicate_started_at()
+    }
+}

@@ -1,0 +1,260 @@
+//! Authorisation of records. A delegation must be valid at the record's timestamp, so that a node that joins
+//! after the delegation expired accepts the same records as older nodes. The author chooses that timestamp,
+//! so a submission through the admin API also needs a delegation that is currently valid: see
+//! [`View::authorise_submission`].
+
+use crate::allotment::Allotment;
+use crate::context::Context;
+use crate::cordon::Cordon;
+use crate::durability::VoterOrder;
+use crate::durability::roster::Roster;
+use crate::node_info::NodeInfo;
+use crate::protocol::body::{self, NodeBody, WorkloadBody};
+use crate::quota::Quota;
+use crate::secrets::Secret;
+use crate::summary::Summary;
+use crate::voting::Votes;
+use crate::workload::SpecError;
+use crate::zones::Zones;
+use orbweave_model::uses::is_plain_name;
+use orbweave_model::wire::WireError;
+use orbweave_model::{Hash, IdError, Namespace, NodeId, PublicKey, Wall, WorkloadName};
+use orbweave_state::record::{Record, RecordId, RecordKind};
+use orbweave_trust::{Authority, Certificate, CertificateError, Roles, TrustError, TrustStatement};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// The node state that authorisation depends on.
+#[derive(Clone, Copy)]
+pub(crate) struct View<'a> {
+    pub authority: &'a Authority,
+    /// All nodes of this zone.
+    pub nodes: &'a BTreeMap<NodeId, Arc<NodeInfo>>,
+    pub zones: &'a Zones,
+}
+
+/// Why a record is not authorised.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum RightsError {
+    #[error("the author's key was revoked")]
+    AuthorRevoked,
+    #[error("the author has no node record on this node")]
+    NotAMember,
+    #[error("the key {} no longer has the role {role}: its delegation has expired; renew it with `orbweave \
+         grant {author} --role {role}`", .author.short())]
+    DelegationExpired { author: PublicKey, role: Roles },
+    #[error("the author is not authorised to deploy workloads")]
+    MayNotDeploy,
+    #[error("the author is not authorised to cordon or drain nodes")]
+    MayNotCordon,
+    #[error("the author is not authorised to set quotas")]
+    MayNotSetQuotas,
+    #[error("the author is not authorised to set secrets")]
+    MayNotSetSecrets,
+    #[error("the author is not authorised to choose voters")]
+    MayNotChooseVoters,
+    #[error("the node record describes a node other than its author")]
+    ForeignNodeRecord,
+    #[error("the zone summary names a node other than its author")]
+    ForeignSummary,
+    #[error("the certificate belongs to another node")]
+    ForeignCertificate,
+    #[error("the certificate does not match the record's node or author")]
+    ForeignRenewal,
+    #[error("the author of the zone assignment is not a known gateway")]
+    NotAGateway,
+    #[error("the zone assignment is for a zone other than its author's")]
+    ForeignZone,
+    #[error("invalid secret name")]
+    InvalidSecretName,
+    #[error("job tickets and receipts cannot be published as records")]
+    JobRecord,
+    #[error("the trust record's key is not the hash of its document")]
+    TrustKeyMismatch,
+    #[error("the trust record is not signed by a root key")]
+    TrustNotFromRoot,
+    #[error(transparent)]
+    Key(#[from] IdError),
+    #[error(transparent)]
+    Body(#[from] WireError),
+    #[error(transparent)]
+    Spec(#[from] SpecError),
+    #[error(transparent)]
+    Certificate(#[from] CertificateError),
+    #[error(transparent)]
+    Trust(#[from] TrustError),
+}
+
+/// Returns the role that the author of a record needs, for the record kinds that users sign.
+fn required_role(kind: RecordKind) -> Option<Roles> {
+    match kind {
+        RecordKind::WORKLOAD | RecordKind::CORDON | RecordKind::SECRET | RecordKind::VOTER_ORDER => {
+            Some(Roles::OPERATE)
+        }
+        RecordKind::QUOTA | RecordKind::CERTIFICATE => Some(Roles::ADMIT),
+        _ => None,
+    }
+}
+
+impl View<'_> {
+    /// Checks that the author of a record may publish it. Returns the reason if not.
+    pub fn authorise(&self, ctx: &Context, record: &Record) -> Result<(), RightsError> {
+        let RecordId { kind, key, author } = record.id();
+        let node = NodeId::from(*author);
+        // A trust document is valid regardless of which root key wrapped it in a record.
+        if *kind != RecordKind::TRUST && self.authority.is_revoked(author) {
+            return Err(RightsError::AuthorRevoked);
+        }
+        let signed_at = record.hlc().wall.min(ctx.wall());
+        let require_role = |role, refusal: RightsError| match self.authority.may(author, role, signed_at) {
+            true => Ok(()),
+            false => Err(refusal),
+        };
+        match *kind {
+            RecordKind::NODE => {
+                if *key != author.to_string() {
+                    return Err(RightsError::ForeignNodeRecord);
+                }
+                let body = NodeBody::from_record(record)?;
+                self.check_node_certificate(ctx, node, &body.info.certificate)
+            }
+            RecordKind::CLAIM => {
+                self.check_member(node)?;
+                key.parse::<WorkloadName>()?;
+                body::claim(record).map(drop).map_err(Into::into)
+            }
+            RecordKind::WORKLOAD => {
+                require_role(Roles::OPERATE, RightsError::MayNotDeploy)?;
+                key.parse::<WorkloadName>()?;
+                WorkloadBody::from_record(record).map(drop).map_err(Into::into)
+            }
+            RecordKind::TRUST => self.authorise_trust(ctx, record),
+            RecordKind::SUMMARY => {
+                if *key != node.to_string() {
+                    return Err(RightsError::ForeignSummary);
+                }
+                let summary = record.read(Summary::decode)?;
+                self.check_node_certificate(ctx, node, &summary.certificate)
+            }
+            RecordKind::ALLOTMENT => {
+                key.parse::<WorkloadName>()?;
+                let assignment = record.read(Allotment::decode)?;
+                match self.zones.zone_of(node) {
+                    None => Err(RightsError::NotAGateway),
+                    Some(zone) if zone == assignment.zone => Ok(()),
+                    Some(_) => Err(RightsError::ForeignZone),
+                }
+            }
+            RecordKind::CERTIFICATE => {
+                // An expired renewal is stored too. It is verified again before any use.
+                let verify = |at| self.verify_certificate(ctx, record.body(), at);
+                let certificate = verify(ctx.wall()).or_else(|_| verify(signed_at))?;
+                if certificate.node.to_string() == *key && certificate.issuer == *author {
+                    Ok(())
+                } else {
+                    Err(RightsError::ForeignRenewal)
+                }
+            }
+            RecordKind::CORDON => {
+                require_role(Roles::OPERATE, RightsError::MayNotCordon)?;
+                key.parse::<NodeId>()?;
+                Cordon::decode(record.body()).map(drop).map_err(Into::into)
+            }
+            RecordKind::QUOTA => {
+                require_role(Roles::ADMIT, RightsError::MayNotSetQuotas)?;
+                key.parse::<Namespace>()?;
+                Quota::decode(record.body()).map(drop).map_err(Into::into)
+            }
+            RecordKind::SECRET => {
+                require_role(Roles::OPERATE, RightsError::MayNotSetSecrets)?;
+                if !is_plain_name(key) {
+                    return Err(RightsError::InvalidSecretName);
+                }
+                Secret::decode(record.body()).map(drop).map_err(Into::into)
+            }
+            RecordKind::VOTER_ORDER => {
+                require_role(Roles::OPERATE, RightsError::MayNotChooseVoters)?;
+                key.parse::<WorkloadName>()?;
+                VoterOrder::decode(record.body()).map(drop).map_err(Into::into)
+            }
+            RecordKind::VOTE => {
+                self.check_member(node)?;
+                key.parse::<WorkloadName>()?;
+                Votes::decode(record.body()).map(drop).map_err(Into::into)
+            }
+            RecordKind::ROSTER => {
+                key.parse::<WorkloadName>()?;
+                let presented = &record.read(Roster::decode)?.certificate;
+                // A roster outlives its certificate, because its history may be the only proof of the current
+                // voters.
+                let presented =
+                    Certificate::verify_for_renewal(presented, self.authority, ctx.wall(), &*ctx.check);
+                match presented?.node == node {
+                    true => Ok(()),
+                    false => Err(RightsError::ForeignCertificate),
+                }
+            }
+            RecordKind::JOB | RecordKind::RECEIPT => Err(RightsError::JobRecord),
+            // A record kind from a newer version is stored and forwarded for nodes that understand it.
+            _ if self.authority.may(author, Roles::OPERATE, signed_at) => Ok(()),
+            _ => self.check_member(node),
+        }
+    }
+
+    /// Like [`View::authorise`], for a record from the admin API. Backdating does not revive an expired delegation.
+    pub fn authorise_submission(&self, ctx: &Context, record: &Record) -> Result<(), RightsError> {
+        let RecordId { kind, author, .. } = record.id();
+        // Other kinds are signed by a node's key, wrapped by a root key, or from a newer version.
+        let is_exempt = *kind == RecordKind::TRUST || self.check_member(NodeId::from(*author)).is_ok();
+        if let Some(role) = required_role(*kind).or((!is_exempt).then_some(Roles::OPERATE))
+            && self.authority.was_entrusted(author, role)
+            && !self.authority.may(author, role, ctx.wall().max(record.hlc().wall))
+        {
+            return Err(RightsError::DelegationExpired { author: *author, role });
+        }
+        self.authorise(ctx, record)
+    }
+
+    /// Checks that a trust record is keyed by the hash of its document and signed by a root key, so that
+    /// other keys cannot publish duplicates of it.
+    fn authorise_trust(&self, ctx: &Context, record: &Record) -> Result<(), RightsError> {
+        let genesis = self.authority.genesis();
+        if record.id().key != Hash::of(record.body()).to_string() {
+            return Err(RightsError::TrustKeyMismatch);
+        }
+        if !genesis.roots.contains(&record.id().author) {
+            return Err(RightsError::TrustNotFromRoot);
+        }
+        match TrustStatement::verify(record.body(), ctx.mesh, genesis, &*ctx.check) {
+            // A document from a newer version is stored for nodes that understand it.
+            Ok(_) | Err(TrustError::UnknownKind { .. }) => Ok(()),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    fn verify_certificate(
+        &self,
+        ctx: &Context,
+        certificate: &[u8],
+        at: Wall,
+    ) -> Result<Certificate, RightsError> {
+        Certificate::verify(certificate, self.authority, at, &*ctx.check).map_err(Into::into)
+    }
+
+    fn check_node_certificate(
+        &self,
+        ctx: &Context,
+        node: NodeId,
+        certificate: &[u8],
+    ) -> Result<(), RightsError> {
+        if self.verify_certificate(ctx, certificate, ctx.wall())?.node == node {
+            Ok(())
+        } else {
+            Err(RightsError::ForeignCertificate)
+        }
+    }
+
+    fn check_member(&self, node: NodeId) -> Result<(), RightsError> {
+        if self.nodes.contains_key(&node) { Ok(()) } else { Err(RightsError::NotAMember) }
+    }
+}

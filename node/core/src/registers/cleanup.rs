@@ -1,0 +1,76 @@
+//! Garbage collection of deleted registers. Once all voters have a register's tombstone, each of them removes
+//! the register. Expired values are deleted in the same way.
+
+use super::view::View;
+use super::{RegisterId, Registers};
+use crate::context::Context;
+use crate::replica::ballot_at;
+use std::time::Duration;
+
+/// Interval between scans for deleted registers.
+const CLEANUP_INTERVAL: Duration = Duration::from_secs(10);
+/// How long a tombstone is retained, so that an earlier writer that received no response can still learn the
+/// outcome of its write.
+const TOMBSTONE_RETENTION: Duration = Duration::from_secs(60);
+/// How long a tombstone is retained by voters other than the one that is primarily responsible for removing
+/// it.
+const FALLBACK_TOMBSTONE_RETENTION: Duration = Duration::from_secs(300);
+/// Maximum number of a workload's registers that one scan removes. If there are more, the next scan follows
+/// after `NEXT_SCAN_DELAY`.
+const REMOVALS_PER_SCAN_MAX: usize = 256;
+const NEXT_SCAN_DELAY: Duration = Duration::from_millis(500);
+
+impl Registers {
+    /// Schedules an immediate cleanup. Called when this node can drop some stores.
+    pub fn schedule_cleanup(&mut self, ctx: &Context) {
+        self.next_cleanup = ctx.now.mono;
+    }
+
+    pub(super) fn run_cleanup(&mut self, ctx: &mut Context, view: &View<'_>) {
+        if ctx.now.mono < self.next_cleanup {
+            return;
+        }
+        self.next_cleanup = ctx.now.mono + CLEANUP_INTERVAL;
+        self.drop_stores(ctx, view);
+        self.copy_sessions.expire(ctx.now.mono);
+        let (wall, time, may_forget) =
+            (ctx.wall(), ballot_at(ctx.wall()), ctx.now.mono >= self.keep_tombstones_until);
+        let mut deleted: Vec<RegisterId> = Vec::new();
+        for (workload, replica) in &mut self.replicas {
+            replica.expire_promises(time.saturating_sub(TOMBSTONE_RETENTION.as_micros() as u64));
+            let Some(voters) = view.lookup.voters(workload) else { continue };
+            if view.lookup.local_voter_set(workload).is_none() {
+                continue;
+            }
+            let own_index = voters.nodes.iter().position(|node| *node == ctx.me).unwrap_or(0);
+            let is_responsible =
+                |key: &str| key.bytes().map(usize::from).sum::<usize>() % voters.nodes.len() == own_index;
+            let is_old = |ballot: u64, key: &str| {
+                let retention =
+                    if is_responsible(key) { TOMBSTONE_RETENTION } else { FALLBACK_TOMBSTONE_RETENTION };
+                ballot.saturating_add(retention.as_micros() as u64) < time
+            };
+            let after = self.cleanup_cursors.remove(workload);
+            let mut old =
+                replica.deleted_or_expired(after.as_ref(), wall).filter(|((_, key), ballot, has_value)| {
+                    // The responsible voter deletes an expired value even if other voters are unreachable.
+                    if *has_value { is_responsible(key) } else { may_forget && is_old(ballot.0, key) }
+                });
+            let found = old.by_ref().take(REMOVALS_PER_SCAN_MAX).map(|(key, ..)| key.clone());
+            deleted.extend(found.map(|key| (workload.clone(), key)));
+            if old.next().is_some()
+                && let Some((_, last)) = deleted.last()
+            {
+                self.cleanup_cursors.insert(workload.clone(), last.clone());
+                self.next_cleanup = ctx.now.mono + NEXT_SCAN_DELAY;
+            }
+        }
+        for register in deleted {
+            if !self.proposals.is_busy(&register)
+                && let Some(voters) = view.lookup.voters(&register.0)
+            {
+                self.open_round(ctx, view, &register, voters, (Vec::new(), None));
+            }
+        }
+    }
+}

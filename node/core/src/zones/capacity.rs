@@ -1,0 +1,127 @@
+//! Free capacity: computes it for this zone's summary, and looks it up for other zones.
+
+use super::Zones;
+use super::view::View;
+use crate::catalogue::Catalogue;
+use crate::cordon::Service;
+use crate::node_info::NodeInfo;
+use crate::summary::{ROOMS_MAX, Room, VALUES_MAX};
+use crate::workload::{WorkloadSpec, per_replica};
+use orbweave_model::{Labels, NodeId, Resources, Selector};
+use orbweave_scheduler::zones::room;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+impl Zones {
+    /// Returns the other zones whose summaries show capacity for a task with these requirements.
+    pub fn zones_with_capacity(
+        &self,
+        own_zone: &str,
+        requires: &Selector,
+        need: &Resources,
+    ) -> BTreeSet<&str> {
+        let fits = |place: &Room| requires.matches(&place.labels) && room(&place.most, need) > 0;
+        let others = self.gateways.values().filter(|gateway| gateway.summary.zone != own_zone);
+        let with_room = others.filter(|gateway| gateway.summary.rooms.iter().any(fits));
+        with_room.map(|gateway| &*gateway.summary.zone).collect()
+    }
+
+    /// Formats the other zones that have capacity for a replica, as in "in zone a or b". Returns `None` if
+    /// there are none.
+    pub fn format_zones_with_capacity(&self, own_zone: &str, spec: &WorkloadSpec) -> Option<String> {
+        let need = per_replica(&spec.need);
+        let fits = |place: &Room| {
+            spec.requires.matches(&place.labels) && room(&place.total, &need) > 0 && place.most.fits(&need)
+        };
+        let zones: BTreeSet<&str> = self
+            .gateways
+            .iter()
+            .filter(|(leader, gateway)| gateway.summary.zone != own_zone && self.is_recognized(**leader))
+            .filter(|(_, gateway)| gateway.summary.rooms.iter().any(fits))
+            .map(|(_, gateway)| gateway.summary.zone.as_str())
+            .collect();
+        let zones: Vec<&str> = zones.into_iter().collect();
+        (!zones.is_empty()).then(|| format!("in zone {}", zones.join(" or ")))
+    }
+}
+
+/// Groups this zone's nodes by their labels, and returns the free capacity of each group.
+pub(super) fn capacity_by_labels(view: &View<'_>) -> Vec<Room> {
+    let mut values: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
+    let places = free_capacity_by_node(view.catalogue, view.nodes, view.peers.alive());
+    for (key, value) in places.iter().flat_map(|(_, labels, _)| labels.iter()) {
+        let values = values.entry(key).or_default();
+        if values.len() <= VALUES_MAX {
+            values.insert(value);
+        }
+    }
+    let mut rooms: BTreeMap<Vec<(&str, &str)>, Room> = BTreeMap::new();
+    for (_, labels, free) in &places {
+        let kind: Vec<(&str, &str)> =
+            labels.iter().filter(|(key, _)| values[key].len() <= VALUES_MAX).collect();
+        let add_node = |room: &mut Room| {
+            room.nodes += 1;
+            room.total = sum_resources(&room.total, free);
+            room.most = max_resources(&room.most, free);
+        };
+        rooms.entry(kind).and_modify(add_node).or_insert_with_key(|kind| Room {
+            labels: kind.iter().filter_map(|(key, value)| format!("{key}={value}").parse().ok()).collect(),
+            nodes: 1,
+            most: *free,
+            total: *free,
+        });
+    }
+    let mut rooms: Vec<Room> = rooms.into_values().collect();
+    rooms.sort_by_key(|room| std::cmp::Reverse(room.nodes));
+    rooms.truncate(ROOMS_MAX);
+    rooms
+}
+
+/// Returns the free resources of each live node that accepts new work, computed from the published claims.
+pub(crate) fn free_capacity_by_node<'a>(
+    catalogue: &Catalogue,
+    nodes: &'a BTreeMap<NodeId, Arc<NodeInfo>>,
+    alive: impl Iterator<Item = NodeId>,
+) -> Vec<(NodeId, &'a Labels, Resources)> {
+    let mut used: BTreeMap<NodeId, Resources> = BTreeMap::new();
+    for (name, holders) in catalogue.claims() {
+        let need = catalogue.need_of(name);
+        for (holder, claim) in holders {
+            let used = used.entry(*holder).or_default();
+            *used = used.plus(&need.times(claim.len()));
+        }
+    }
+    let place = |node: NodeId| {
+        let info = nodes.get(&node).filter(|_| catalogue.service(node) == Service::Open)?;
+        let used = used.get(&node).copied().unwrap_or_default();
+        Some((node, &info.labels, info.capacity.minus(&used)))
+    };
+    alive.filter_map(place).collect()
+}
+
+/// Adds two sets of free resources. The sum has a power limit only if both have one.
+fn sum_resources(one: &Resources, other: &Resources) -> Resources {
+    let power = one.power_milliwatt.zip(other.power_milliwatt);
+    Resources { power_milliwatt: power.map(|(one, other)| one.saturating_add(other)), ..one.plus(other) }
+}
+
+/// Returns the maximum of each resource. The absence of a power limit counts as greater than any limit.
+fn max_resources(one: &Resources, other: &Resources) -> Resources {
+    let power = one.power_milliwatt.zip(other.power_milliwatt);
+    Resources { power_milliwatt: power.map(|(one, other)| one.max(other)), ..one.or_more(other) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{max_resources, sum_resources};
+    use orbweave_model::Resources;
+
+    #[test]
+    fn node_group_has_a_power_limit_only_if_all_its_nodes_have_one() {
+        let [low, high] =
+            [2, 3].map(|power| Resources { power_milliwatt: Some(power), ..Default::default() });
+        let mains = Resources::default();
+        assert_eq!((sum_resources(&low, &high).power_milliwatt, max_resources(&low, &high)), (Some(5), high));
+        assert_eq!((sum_resources(&low, &mains), max_resources(&mains, &high)), (mains, mains));
+    }
+}

@@ -1,0 +1,322 @@
+//! Simulates real orbits at 60 times their speed, and computes their passes. The nodes receive the passes as
+//! plain tables, and are unaware of the acceleration.
+
+use super::members::{GROUND, Location, MEMBERS, Member};
+use crate::error::DemoError;
+use orbweave_contact::{Elements, GroundStation, Moment, Satellite, Search};
+use orbweave_model::{NodeId, Wall};
+use serde_json::{Value, json};
+use std::time::Duration;
+
+/// Speed of simulated time relative to real time. An orbit takes a minute and a half.
+pub const SPEED: u64 = 60;
+/// Simulated date at the start of the demo. It is close to the epoch of the orbital elements, at an hour when
+/// the satellites pass one after another.
+const START_DATE: Wall = Wall(1_650_744_000_000);
+/// Maximum duration of the demo, in real time.
+pub const DURATION_MAX: Duration = Duration::from_secs(30 * 60);
+/// Period for which passes are computed, in real time. Longer than `DURATION_MAX`.
+const PASS_HORIZON: Duration = Duration::from_secs(40 * 60);
+/// Minimum elevation above the horizon at which a station reaches a satellite.
+const ELEVATION_MIN_DEG: f64 = 5.0;
+/// Minimum duration of a usable pass, in real time: four minutes of simulated time.
+const SHORTEST_PASS_MS: u64 = 4_000;
+/// Maximum number of passes in a satellite's contact file. With more, its record would not fit in a datagram,
+/// and no node would receive the passes before the first contact.
+const CONTACT_FILE_PASSES_MAX: usize = 8;
+/// Maximum time that a satellite needs to restart.
+const RESTART_MS: u64 = 5_000;
+/// Maximum number of passes sent to the page.
+const PASSES_SHOWN_MAX: usize = 60;
+/// A satellite's downlink rate per second of real time. Per simulated second it is a sixtieth of this.
+const DOWNLINK_BITS_S: u64 = 4_000_000;
+/// One-way latency from a satellite to the ground station's computers.
+const DELAY_MS: u64 = 8;
+/// Simulated time between two points of an orbit's track.
+const TRACK_STEP: Duration = Duration::from_secs(60);
+/// Simulated time by which a track extends past one orbit, so that the page can draw from an older response.
+const TRACK_MARGIN: Duration = Duration::from_secs(30 * 60);
+
+/// A pass of a satellite over a station. Times are milliseconds of real time since the demo started.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Pass {
+    /// Start of the pass.
+    pub start_ms: u64,
+    /// End of the pass.
+    pub end_ms: u64,
+    /// The satellite's index in `MEMBERS`.
+    pub satellite: usize,
+    /// The station's index in `MEMBERS`.
+    pub station: usize,
+}
+
+/// The simulated orbits and passes of one demo run.
+#[derive(Debug)]
+pub struct SimulatedSky {
+    started_at: Wall,
+    satellites: Vec<(usize, Satellite)>,
+    passes: Vec<Pass>,
+}
+
+impl SimulatedSky {
+    /// Computes all orbits and passes of a demo that starts at `now`.
+    pub fn starting_at(now: Wall) -> Result<Self, DemoError> {
+        let invalid = |e: &dyn std::fmt::Display| DemoError::Built(e.to_string());
+        let (mut satellites, mut stations) = (Vec::new(), Vec::new());
+        for (i, Member { name, tier, location: place }) in MEMBERS.iter().enumerate() {
+            match place {
+                Location::Orbit(line1, line2) => {
+                    let elements = Elements::parse_all(&format!("{name}\n{line1}\n{line2}\n"));
+                    for elements in elements.map_err(|e| invalid(&e))? {
+                        satellites.push((i, Satellite::from_elements(&elements).map_err(|e| invalid(&e))?));
+                    }
+                }
+                Location::Ground(north, east) if *tier == GROUND => {
+                    let station = GroundStation::new(*name, *north, *east, 0.0, ELEVATION_MIN_DEG);
+                    stations.push((i, station.map_err(|e| invalid(&e))?));
+                }
+                Location::Ground(..) => {}
+            }
+        }
+        let without_indices =
+            |all: &[(usize, Satellite)]| all.iter().map(|(_, one)| one.clone()).collect::<Vec<_>>();
+        let search = Search::new(START_DATE, PASS_HORIZON * SPEED as u32, Duration::from_secs(60))
+            .map_err(|e| invalid(&e))?;
+        let all: Vec<GroundStation> = stations.iter().map(|(_, one)| one.clone()).collect();
+        let found = search.passes(&without_indices(&satellites), &all).map_err(|e| invalid(&e))?;
+        let real = |sky: Wall| (sky.0 - START_DATE.0) / SPEED;
+        let passes = found.iter().map(|pass| Pass {
+            start_ms: real(pass.window.begins),
+            end_ms: real(pass.window.ends),
+            satellite: satellites[pass.satellite].0,
+            station: stations[pass.station].0,
+        });
+        // Link files specify contacts in whole milliseconds from a start time in whole seconds.
+        let began = Wall(now.0 / 1_000 * 1_000);
+        Ok(Self { started_at: began, passes: remove_overlaps(passes.collect()), satellites })
+    }
+
+    /// Returns the real time from the start of the demo to `now`, in milliseconds.
+    pub fn elapsed_ms(&self, now: Wall) -> u64 {
+        now.0.saturating_sub(self.started_at.0)
+    }
+
+    /// Returns the simulated date at the real time `now`.
+    pub fn simulated_date(&self, now: Wall) -> Wall {
+        START_DATE + Duration::from_millis(self.elapsed_ms(now)) * SPEED as u32
+    }
+
+    /// Returns a satellite's last pass that starts no later than `at`, in milliseconds since the demo
+    /// started.
+    pub fn last_pass(&self, satellite: usize, at: u64) -> Option<&Pass> {
+        self.passes.iter().rfind(|pass| pass.satellite == satellite && pass.start_ms <= at)
+    }
+
+    /// Returns the contents of a contact file with a satellite's passes after `from`. Until `launch`, the
+    /// satellite is on the ground and reachable by all nodes.
+    pub fn contacts_file(&self, satellite: usize, from: u64, launch: Option<u64>, ids: &[NodeId]) -> String {
+        let on_ground =
+            launch.map(|launch| json!({ "begins": self.format_utc(0), "ends": self.format_utc(launch) }));
+        let passes = self.passes_after(satellite, launch.unwrap_or(from)).map(|pass| {
+            let with = ids.get(pass.station).map(ToString::to_string);
+            json!({ "begins": self.format_utc(pass.start_ms), "ends": self.format_utc(pass.end_ms), "with": with })
+        });
+        let passes: Vec<Value> = on_ground.into_iter().chain(passes.take(CONTACT_FILE_PASSES_MAX)).collect();
+        json!({ "passes": passes }).to_string()
+    }
+
+    /// Returns whether a satellite whose contact file was written at `written_at` needs a new one and can be
+    /// restarted to load it. It must be dark for long enough, and its old file must include the next contact,
+    /// during which other nodes receive the new passes.
+    pub fn needs_passes(&self, satellite: usize, written_at: u64, now: u64) -> bool {
+        let scheduled: Vec<Pass> =
+            self.passes_after(satellite, written_at).take(CONTACT_FILE_PASSES_MAX).collect();
+        let remaining = scheduled.iter().filter(|pass| pass.end_ms > now).count();
+        let next = scheduled.iter().find(|pass| pass.end_ms > now);
+        (1..=2).contains(&remaining) && next.is_some_and(|pass| pass.start_ms > now + RESTART_MS)
+    }
+
+    /// Returns the contents of a link emulation file. After the launch, satellites are reachable only during
+    /// their passes. The nodes in `cut_off` are never reachable.
+    pub fn links_file(&self, launch: Option<u64>, cut_off: &[&str]) -> String {
+        let hosts: Vec<Value> = MEMBERS
+            .iter()
+            .filter_map(|member| match member.location {
+                Location::Ground(north, east) => {
+                    let site = json!({ "latitude": north, "longitude": east, "min-elevation-deg": ELEVATION_MIN_DEG });
+                    Some(json!({ "name": member.name, "site": site }))
+                }
+                Location::Orbit(..) => None,
+            })
+            .collect();
+        let mut links = Vec::new();
+        if let Some(launch) = launch {
+            let on_ground = json!({ "from-ms": 0, "to-ms": launch });
+            for (satellite, _) in &self.satellites {
+                let name = MEMBERS[*satellite].name;
+                links.push(json!({ "between": [name], "class": "orbit", "contacts": [on_ground] }));
+                for (station, Member { name: ground, .. }) in
+                    MEMBERS.iter().enumerate().filter(|(_, m)| m.tier == GROUND)
+                {
+                    let passes = self.passes_after(*satellite, launch).filter(|pass| pass.station == station);
+                    let passes = passes.map(|pass| json!({ "from-ms": pass.start_ms, "to-ms": pass.end_ms }));
+                    let contacts: Vec<Value> = std::iter::once(on_ground.clone()).chain(passes).collect();
+                    links.push(json!({
+                        "between": [name, ground], "class": "orbit", "contacts": contacts,
+                        "bits-per-s": DOWNLINK_BITS_S, "delay-ms": DELAY_MS,
+                    }));
+                }
+            }
+        }
+        links.extend(cut_off.iter().map(|name| json!({ "between": [name], "contacts": [] })));
+        json!({ "start": self.format_utc(0), "default": { "class": "wan" }, "hosts": hosts, "link": links })
+            .to_string()
+    }
+
+    /// Returns sites, orbits and passes in the admin API's format, with times on the nodes' clock.
+    pub fn view(&self, now: Wall, ids: &[NodeId]) -> Value {
+        let id = |member: usize| ids.get(member).map(ToString::to_string);
+        let sites: Vec<Value> = MEMBERS
+            .iter()
+            .enumerate()
+            .filter_map(|(i, member)| match member.location {
+                Location::Ground(north, east) => Some(json!({
+                    "node": id(i), "latitude": north, "longitude": east, "minElevation": ELEVATION_MIN_DEG,
+                })),
+                Location::Orbit(..) => None,
+            })
+            .collect();
+        let date = self.simulated_date(now);
+        let orbit = |(i, satellite): &(usize, Satellite)| {
+            let steps = ((satellite.period() + TRACK_MARGIN).as_secs() / TRACK_STEP.as_secs()) as u32;
+            let point = |k: u32| satellite.whereabouts(&Moment::at(date + TRACK_STEP * k));
+            let points: Vec<[i32; 3]> =
+                (0..=steps).map_while(point).map(|p| [p.x, p.y, p.z].map(|km| km.round() as i32)).collect();
+            json!({
+                "node": id(*i), "periodMs": satellite.period().as_millis() as u64 / SPEED, "beginsMs": now.0,
+                "stepMs": TRACK_STEP.as_millis() as u64 / SPEED, "points": points,
+            })
+        };
+        let at = self.elapsed_ms(now);
+        let ahead = self.passes.iter().filter(|pass| pass.end_ms > at).take(PASSES_SHOWN_MAX);
+        let passes: Vec<Value> = ahead
+            .map(|pass| {
+                let (begins, ends) = (self.started_at.0 + pass.start_ms, self.started_at.0 + pass.end_ms);
+                json!({ "node": id(pass.satellite), "station": id(pass.station), "beginsMs": begins, "endsMs": ends })
+            })
+            .collect();
+        let orbits: Vec<Value> = self.satellites.iter().map(orbit).collect();
+        json!({ "atMs": now.0, "sites": sites, "orbits": orbits, "passes": passes, "leftOut": 0 })
+    }
+
+    /// Returns a satellite's passes, clipped to start no earlier than `after`, and without those that are
+    /// then too short.
+    fn passes_after(&self, satellite: usize, after: u64) -> impl Iterator<Item = Pass> {
+        let own_passes = self.passes.iter().filter(move |pass| pass.satellite == satellite);
+        own_passes
+            .map(move |pass| Pass { start_ms: pass.start_ms.max(after), ..*pass })
+            .filter(is_long_enough)
+    }
+
+    /// Formats a time in milliseconds since the demo started as a UTC timestamp for contact and link files.
+    fn format_utc(&self, at: u64) -> String {
+        let wall = Wall(self.started_at.0 + at);
+        format!("{}.{:03}Z", wall.to_string().replace(' ', "T"), wall.0 % 1_000)
+    }
+}
+
+fn is_long_enough(pass: &Pass) -> bool {
+    pass.end_ms >= pass.start_ms + SHORTEST_PASS_MS
+}
+
+/// Removes overlaps between the passes of a satellite, which has one antenna: the first station keeps the
+/// satellite until its pass ends. Returns the passes in chronological order.
+fn remove_overlaps(mut passes: Vec<Pass>) -> Vec<Pass> {
+    passes.sort_unstable();
+    let mut free_at = [0; MEMBERS.len()];
+    passes.retain_mut(|pass| {
+        pass.start_ms = pass.start_ms.max(free_at[pass.satellite]);
+        let is_useful = is_long_enough(pass);
+        if is_useful {
+            free_at[pass.satellite] = pass.end_ms;
+        }
+        is_useful
+    });
+    passes.sort_unstable();
+    passes
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::sky::members::{SATELLITE, tier_indices};
+
+    const NOW: Wall = Wall(1_798_000_000_000);
+
+    #[test]
+    fn each_satellite_has_regular_passes_that_do_not_overlap() {
+        let sky = SimulatedSky::starting_at(NOW).unwrap();
+        for satellite in tier_indices(SATELLITE) {
+            let passes: Vec<Pass> = sky.passes_after(satellite, 0).collect();
+            assert!(passes.windows(2).all(|pair| pair[0].end_ms <= pair[1].start_ms), "{passes:?}");
+            // The duration of the script and of the wait for its last alerts.
+            let shown: Vec<&Pass> = passes.iter().filter(|pass| pass.start_ms < 160_000).collect();
+            assert!(shown.len() >= 4, "{passes:?}");
+            assert!(shown.windows(2).all(|pair| pair[1].start_ms < pair[0].end_ms + 45_000), "{passes:?}");
+        }
+    }
+
+    #[test]
+    fn the_earlier_of_two_overlapping_passes_wins() {
+        let pass = |begins, ends, station| Pass { start_ms: begins, end_ms: ends, satellite: 8, station };
+        let passes = vec![pass(5_000, 20_000, 4), pass(0, 10_000, 3), pass(12_000, 21_000, 5)];
+        assert_eq!(remove_overlaps(passes), [pass(0, 10_000, 3), pass(10_000, 20_000, 4)]);
+    }
+
+    #[test]
+    fn nodes_can_read_the_files_and_their_links_open_when_their_passes_begin() {
+        let sky = SimulatedSky::starting_at(NOW).unwrap();
+        let ids: Vec<NodeId> = (0..MEMBERS.len() as u8).map(|i| NodeId([i; 32])).collect();
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("file.yaml");
+        std::fs::write(&path, sky.contacts_file(8, 0, Some(30_500), &ids)).unwrap();
+        let passes = orbweave_input::manifest::contacts::read(&path).unwrap().passes.unwrap();
+        assert_eq!((passes[0].begins, passes[0].ends, passes[0].host), (NOW, Wall(NOW.0 + 30_500), None));
+        std::fs::write(&path, sky.links_file(Some(30_500), &["oregon"])).unwrap();
+        let plan = orbweave_input::manifest::links::read(&path).unwrap();
+        let station = passes[1].host.and_then(|host| ids.iter().position(|id| *id == host)).unwrap();
+        let is_theirs =
+            |line: &&orbweave_links::LinkLine| line.between == ["flock-4v-20", MEMBERS[station].name];
+        let contacts = plan.links.iter().find(is_theirs).unwrap().contacts.clone().unwrap();
+        assert_eq!((contacts[0].from_ms, contacts[0].to_ms), (0, 30_500));
+        assert_eq!(NOW.0 + contacts[1].from_ms, passes[1].begins.0);
+    }
+
+    #[test]
+    fn new_passes_are_loaded_between_contacts_before_the_old_ones_run_out() {
+        let sky = SimulatedSky::starting_at(NOW).unwrap();
+        let scheduled: Vec<Pass> = sky.passes_after(8, 20_000).take(CONTACT_FILE_PASSES_MAX).collect();
+        let due = (20_000..scheduled[CONTACT_FILE_PASSES_MAX - 1].end_ms)
+            .step_by(500)
+            .filter(|now| sky.needs_passes(8, 20_000, *now));
+        let due: Vec<u64> = due.collect();
+        let between =
+            scheduled[CONTACT_FILE_PASSES_MAX - 3].end_ms..scheduled[CONTACT_FILE_PASSES_MAX - 1].start_ms;
+        assert!(!due.is_empty() && due.iter().all(|now| between.contains(now)), "{due:?} {scheduled:?}");
+        assert!(
+            due.iter().all(|now| scheduled.iter().all(|pass| *now < pass.start_ms || *now >= pass.end_ms))
+        );
+    }
+
+    #[test]
+    fn an_orbit_of_the_view_is_a_minute_and_a_half_long() {
+        let sky = SimulatedSky::starting_at(NOW).unwrap();
+        let view = sky.view(NOW, &[NodeId([0; 32]); MEMBERS.len()]);
+        let orbit = &view["orbits"][0];
+        let period = orbit["periodMs"].as_u64().unwrap();
+        assert!((90_000..100_000).contains(&period), "{period}");
+        let track_ms =
+            orbit["stepMs"].as_u64().unwrap() * (orbit["points"].as_array().unwrap().len() as u64 - 1);
+        assert!(track_ms > period + 20_000, "{track_ms}");
+    }
+}

@@ -1,0 +1,134 @@
+//! The output of a batch: a pack of its tasks' outputs. The pack grows on disk as tasks finish, and is then
+//! streamed into the blob store, so that only a few chunks are in memory at a time.
+
+use crate::disk::check_free_space;
+use bytes::Bytes;
+use futures::stream;
+use orbweave_core::job::pack::TaskOutput;
+use orbweave_core::job::pack::pieces::{self, Frame};
+use orbweave_core::job::ticket::Pack;
+use orbweave_net::Net;
+use orbweave_wasm::Written;
+use std::collections::BTreeMap;
+use std::io::{self, Read, Seek, SeekFrom, Write};
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+use tempfile::SpooledTempFile;
+use tokio::sync::mpsc;
+
+/// Maximum size of a pack that stays in memory until it is stored.
+const IN_MEMORY_BYTES_MAX: usize = 16 << 20;
+/// Size of the chunks in which a larger pack is streamed into the blob store, and the number of chunks that
+/// may be queued.
+const CHUNK_BYTES: usize = 256 << 10;
+const QUEUED_CHUNKS_MAX: usize = 4;
+/// Space reserved for each task's exit status and failure reason, in addition to its output.
+const OUTCOME_BYTES_MAX: u64 = 4 << 10;
+
+/// The outputs of a batch's tasks, in the order in which the tasks finished.
+pub struct PackFile {
+    file: SpooledTempFile,
+    spill_dir: PathBuf,
+    /// The byte range of each task's part of the file.
+    parts: BTreeMap<u32, Range<u64>>,
+    bytes: u64,
+    /// Maximum total output of the tasks.
+    bytes_max: u64,
+}
+
+/// Error indicating that a batch's tasks exceeded their total output limit.
+pub struct OutputLimitExceeded;
+
+impl PackFile {
+    /// Creates an empty pack for `tasks` tasks, with a total size of at most `bytes_max`.
+    pub fn new(dir: &Path, tasks: usize, bytes_max: u64) -> Self {
+        Self {
+            file: SpooledTempFile::new_in(IN_MEMORY_BYTES_MAX, dir),
+            spill_dir: dir.to_owned(),
+            parts: BTreeMap::new(),
+            bytes: 0,
+            bytes_max: bytes_max.saturating_sub((tasks as u64 + 1) * OUTCOME_BYTES_MAX),
+        }
+    }
+
+    /// Appends a task's output and outcome. Appends nothing if the output would exceed the limit.
+    pub fn add(
+        &mut self,
+        task: u32,
+        end: &TaskOutput,
+        outputs: [Written; 2],
+    ) -> io::Result<Result<(), OutputLimitExceeded>> {
+        let [mut stdout, mut stderr] = outputs;
+        let (start, written) = (self.bytes, stdout.len().saturating_add(stderr.len()));
+        if written > 0 && start.saturating_add(written) > self.bytes_max {
+            return Ok(Err(OutputLimitExceeded));
+        }
+        let frame = Frame::new(end, stdout.len(), stderr.len());
+        self.file.seek(SeekFrom::Start(start))?;
+        self.file.write_all(&frame.before)?;
+        io::copy(&mut stdout, &mut self.file)?;
+        self.file.write_all(&frame.between)?;
+        io::copy(&mut stderr, &mut self.file)?;
+        self.file.write_all(&frame.after)?;
+        self.bytes = start + frame.bytes(stdout.len(), stderr.len());
+        self.parts.insert(task, start..self.bytes);
+        Ok(Ok(()))
+    }
+
+    /// Adds the pack to the blob store, ordered by task number.
+    pub async fn store(mut self, net: &Net) -> Result<Pack, String> {
+        let head = pieces::head(self.parts.len() as u64);
+        let size = head.len() as u64 + self.bytes;
+        if !self.file.is_rolled() {
+            let mut pack = head;
+            for part in std::mem::take(&mut self.parts).into_values() {
+                self.copy_part(part, &mut pack).map_err(|e| e.to_string())?;
+            }
+            let hash = net.add_blob(pack.into()).await.map_err(|e| e.to_string())?;
+            return Ok(Pack { hash, size });
+        }
+        check_free_space(&self.spill_dir, size)?;
+        let (sender, mut pieces) = mpsc::channel(QUEUED_CHUNKS_MAX);
+        tokio::task::spawn_blocking(move || {
+            let mut writer = ChunkWriter { sender, chunk: head };
+            let parts = std::mem::take(&mut self.parts).into_values();
+            let sent = parts.into_iter().try_for_each(|part| self.copy_part(part, &mut writer));
+            if let Err(error) = sent.and_then(|()| writer.flush()) {
+                // If the receiver is gone, storing has failed and reports its own error.
+                let _ = writer.sender.blocking_send(Err(error));
+            }
+        });
+        let pieces = stream::poll_fn(move |cx| pieces.poll_recv(cx));
+        let hash = net.add_blob_in_pieces(pieces).await.map_err(|e| e.to_string())?;
+        Ok(Pack { hash, size })
+    }
+
+    fn copy_part(&mut self, part: Range<u64>, to: &mut impl Write) -> io::Result<()> {
+        self.file.seek(SeekFrom::Start(part.start))?;
+        let length = part.end - part.start;
+        let copied = io::copy(&mut (&mut self.file).take(length), to)?;
+        if copied == length { Ok(()) } else { Err(io::ErrorKind::UnexpectedEof.into()) }
+    }
+}
+
+/// A writer that sends its data to a channel in chunks.
+struct ChunkWriter {
+    sender: mpsc::Sender<io::Result<Bytes>>,
+    chunk: Vec<u8>,
+}
+
+impl Write for ChunkWriter {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if self.chunk.len() >= CHUNK_BYTES {
+            self.flush()?;
+        }
+        let length = bytes.len().min(CHUNK_BYTES);
+        self.chunk.extend_from_slice(&bytes[..length]);
+        Ok(length)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        let chunk = Bytes::from(std::mem::take(&mut self.chunk));
+        self.sender.blocking_send(Ok(chunk)).map_err(|_| io::ErrorKind::BrokenPipe.into())
+    }
+}

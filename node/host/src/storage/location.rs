@@ -1,0 +1,117 @@
+//! The location of a store: reopens the store after a failed write, and checks for free space.
+
+use super::compaction::{Compactor, Outcome, copy_path};
+use super::pending::PendingWrites;
+use super::{Storage, StorageError};
+use crate::disk;
+use rustix::fs::Advice;
+use std::fs::{File, Metadata, OpenOptions};
+use std::io;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+/// The location at which a store is kept.
+pub trait StoreLocation: Send + 'static {
+    /// Reopens the store. Returns `None` if it has been deleted or replaced.
+    fn open(&mut self) -> Result<Option<Storage>, StorageError>;
+
+    /// Advances compaction after `committed` became durable. Returns the store to use from then on, or `None`
+    /// if it must be reopened.
+    fn compact(&mut self, storage: Storage, _committed: PendingWrites) -> Option<Storage> {
+        Some(storage)
+    }
+
+    /// Returns whether `compact` should be called again soon.
+    fn is_compacting(&self) -> bool {
+        false
+    }
+
+    /// Returns the reason why new work should be refused although writes still succeed, if any. The argument
+    /// specifies whether the previous call returned a reason.
+    fn low_space_reason(&self, was_low: bool) -> Option<String>;
+}
+
+/// A store in a file.
+pub struct StoreFile {
+    path: PathBuf,
+    /// The store's file, kept open so that no other file can reuse its inode.
+    file: File,
+    compactor: Compactor,
+}
+
+impl StoreFile {
+    /// Opens the file that is currently at `path`.
+    pub fn at(path: &Path) -> Result<Self, StorageError> {
+        // Compaction replaces the file, not a symbolic link to it.
+        let path = path.canonicalize()?;
+        Ok(Self { file: File::open(&path)?, compactor: Compactor::new(path.clone()), path })
+    }
+
+    fn is_same_file(&self, other: &Metadata) -> io::Result<bool> {
+        let known = self.file.metadata()?;
+        Ok((other.dev(), other.ino()) == (known.dev(), known.ino()))
+    }
+
+    /// Renames the compacted copy over the database.
+    fn rename_copy(&mut self) -> Result<(), StorageError> {
+        if !self.is_same_file(&self.path.metadata()?)? {
+            return Err(io::Error::other("its file was replaced").into());
+        }
+        let copy = File::open(copy_path(&self.path))?;
+        std::fs::rename(copy_path(&self.path), &self.path)?;
+        self.file = copy;
+        Ok(())
+    }
+
+    /// Syncs the parent directory. No write to a renamed file may be acknowledged before its name is durable.
+    fn sync_directory(&self) -> io::Result<()> {
+        File::open(super::parent_dir(&self.path))?.sync_all()
+    }
+}
+
+impl StoreLocation for StoreFile {
+    fn open(&mut self) -> Result<Option<Storage>, StorageError> {
+        self.compactor.cancel();
+        let file: File = match OpenOptions::new().read(true).write(true).open(&self.path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+            opened => opened.map_err(redb::Error::Io)?,
+        };
+        let metadata = file.metadata()?;
+        if !self.is_same_file(&metadata)? || metadata.len() == 0 {
+            return Ok(None);
+        }
+        self.sync_directory()?;
+        // Drop cached pages: after a failed sync, the kernel keeps pages that never reached the disk.
+        let _ = rustix::fs::fadvise(&file, 0, None, Advice::DontNeed);
+        Ok(Some(Storage { database: super::builder().create_file(file)? }))
+    }
+
+    fn compact(&mut self, mut storage: Storage, committed: PendingWrites) -> Option<Storage> {
+        match self.compactor.advance(&storage, &self.file, committed) {
+            None | Some(Outcome::AlreadyCompact | Outcome::Postponed) => Some(storage),
+            Some(Outcome::CompactInPlace) => {
+                storage.compact_in_place().inspect_err(|error| self.compactor.fail(error)).ok()?;
+                Some(storage)
+            }
+            Some(Outcome::Copied(copy)) => {
+                if let Err(error) = self.rename_copy() {
+                    self.compactor.fail(&error);
+                    return Some(storage);
+                }
+                let is_durable = self.sync_directory().is_ok();
+                tracing::info!("compacted {}", self.path.display());
+                // Freeing a large file takes time. If no thread starts, the closure frees it here.
+                let _ = std::thread::Builder::new().spawn(move || drop(storage));
+                is_durable.then_some(copy)
+            }
+        }
+    }
+
+    fn is_compacting(&self) -> bool {
+        self.compactor.is_running()
+    }
+
+    fn low_space_reason(&self, was_low: bool) -> Option<String> {
+        disk::low_space_reason(super::parent_dir(&self.path), was_low)
+    }
+}

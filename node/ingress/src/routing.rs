@@ -1,0 +1,128 @@
+//! Selects the target of each attempt: first the replicas in this zone, and then relay nodes that forward the
+//! request towards a zone with a replica.
+
+use super::mesh::Mesh;
+use super::table::RouteEntry;
+use super::target::Target;
+use orbweave_model::NodeId;
+use std::collections::BTreeSet;
+
+/// Maximum number of nodes that may relay one request: a gateway of the local zone and one of the remote
+/// zone.
+pub const RELAYS_MAX: u8 = 2;
+/// Maximum number of relays that one node tries in turn for a request. Each relay may do the same, so without
+/// a limit a request that cannot be served would multiply.
+pub const RELAY_ATTEMPTS_MAX: usize = 3;
+
+/// The targets that have been tried. Replicas and relays are tracked separately, because a node without a
+/// replica can still relay.
+#[derive(Debug, Default)]
+pub struct TriedTargets {
+    replicas: BTreeSet<NodeId>,
+    relays: BTreeSet<NodeId>,
+}
+
+impl TriedTargets {
+    /// Records an attempt on `target`.
+    pub fn insert(&mut self, target: Target) {
+        match target {
+            Target::Replica(replica) => self.replicas.insert(replica.node),
+            Target::Relay { node, .. } => self.relays.insert(node),
+        };
+    }
+}
+
+impl FromIterator<Target> for TriedTargets {
+    fn from_iter<I: IntoIterator<Item = Target>>(targets: I) -> Self {
+        let mut tried = Self::default();
+        targets.into_iter().for_each(|target| tried.insert(target));
+        tried
+    }
+}
+
+/// The routing state of a request: its origin, and how many more times it may be relayed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Routing {
+    /// The peer that is relaying the request, if any. The request is never sent back to it.
+    from: Option<NodeId>,
+    /// The relay count to send to a relay node. If it is zero, no relay is used.
+    relays: u8,
+}
+
+impl Routing {
+    /// The routing state of a request that originated on this node.
+    pub const LOCAL_ORIGIN: Self = Self { from: None, relays: RELAYS_MAX };
+
+    /// Returns the routing state of a request from `peer`, or `None` if it may not be relayed. Each hop
+    /// decrements the relay count, so that requests cannot loop.
+    pub fn from_peer(peer: NodeId, relays: Option<u8>) -> Option<Self> {
+        let remaining = relays?.min(RELAYS_MAX).checked_sub(1)?;
+        Some(Self { from: Some(peer), relays: remaining })
+    }
+
+    /// Returns the next target: a replica in this zone or, once all of those have been tried, a relay to
+    /// another zone.
+    pub fn choose<M: Mesh>(self, mesh: &M, entry: &RouteEntry, tried: &TriedTargets) -> Option<Target> {
+        self.choose_replica(mesh, entry, tried).or_else(|| self.choose_relay(mesh, entry, tried))
+    }
+
+    /// Returns an untried replica in this zone.
+    pub fn choose_replica<M: Mesh>(
+        self,
+        mesh: &M,
+        entry: &RouteEntry,
+        tried: &TriedTargets,
+    ) -> Option<Target> {
+        let is_eligible = |node: NodeId| Some(node) != self.from && !tried.replicas.contains(&node);
+        mesh.traffic().choose(entry, mesh.id(), is_eligible).map(Target::Replica)
+    }
+
+    fn choose_relay<M: Mesh>(self, mesh: &M, entry: &RouteEntry, tried: &TriedTargets) -> Option<Target> {
+        if self.relays == 0 || tried.relays.len() >= RELAY_ATTEMPTS_MAX {
+            return None;
+        }
+        let routes = mesh.routes();
+        let is_eligible = |node: &NodeId| {
+            *node != mesh.id()
+                && Some(*node) != self.from
+                && !tried.relays.contains(node)
+                && !routes.is_down(*node)
+        };
+        let nodes: Vec<NodeId> = entry.beyond.iter().copied().filter(is_eligible).collect();
+        let node = mesh.traffic().first_healthy(&nodes)?;
+        Some(Target::Relay { node, relays: self.relays })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::failure::CallFailure;
+    use crate::table::Replica;
+
+    const PEER: NodeId = NodeId([1; 32]);
+
+    #[test]
+    fn each_hop_decrements_the_relay_count_and_a_peer_cannot_exceed_the_maximum() {
+        let remaining = |relays| Routing::from_peer(PEER, relays).map(|routing| routing.relays);
+        assert_eq!([None, Some(0), Some(1), Some(2)].map(remaining), [None, None, Some(0), Some(1)]);
+        assert_eq!(remaining(Some(u8::MAX)), Some(RELAYS_MAX - 1));
+    }
+
+    #[test]
+    fn a_relay_failure_mentions_the_remote_zone() {
+        let relay = Target::Relay { node: PEER, relays: 1 };
+        let message = |failure| relay.contextualize_failure(failure).to_string();
+        let head =
+            "no replica in this zone responded, and node 0101010101 could not reach one in another zone: ";
+        assert_eq!(message(CallFailure::NotHere), format!("{head}it has no route to a replica"));
+        let unreachable = CallFailure::Unreachable { node: PEER, beyond: false, why: "no link".to_owned() };
+        assert_eq!(message(unreachable.clone()), format!("{head}it cannot be reached: no link"));
+        let replica = Target::Replica(Replica { node: PEER, slot: 0, rtt_us: 0 });
+        assert_eq!(
+            replica.contextualize_failure(unreachable).to_string(),
+            "node 0101010101 cannot be reached: no link"
+        );
+        assert_eq!(replica.contextualize_failure(CallFailure::NotHere), CallFailure::NotHere);
+    }
+}

@@ -1,0 +1,60 @@
+//! Checks that when two processes run with the same key, the one that started later exits.
+//!
+//! The check applies only when the two can detect each other. For [`EXIT_TIMEOUT`], neither was frozen or had
+//! a failing disk, another node in their zone was running, no host was malicious, and no link was degraded.
+//! In addition, the last link cut was long enough ago for nodes to have reconnected.
+
+use super::{Checker, Observed};
+use crate::cluster::Cluster;
+use orbweave_model::NodeId;
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// Maximum time that two processes with the same key may both run.
+pub const EXIT_TIMEOUT: Duration = Duration::from_secs(60);
+/// Maximum time for partitioned nodes to reconnect.
+const RECONNECT_TIME: Duration = Duration::from_secs(90);
+
+/// Checks that the newer of two processes with the same key exits. See the [module](self).
+#[derive(Debug, Default)]
+pub struct Twins {
+    /// Node ids for which a violation has already been reported.
+    reported: BTreeSet<NodeId>,
+}
+
+impl Checker for Twins {
+    fn name(&self) -> &'static str {
+        "twins"
+    }
+
+    fn reads_messages(&self) -> bool {
+        false
+    }
+
+    fn observe(&mut self, cluster: &Cluster, host: usize, event: &Observed<'_>) -> Result<(), String> {
+        let Some(duplicate) = cluster.duplicate_of(host).filter(|_| matches!(event, Observed::Settled))
+        else {
+            return Ok(());
+        };
+        let is_healthy = |i: usize| {
+            let host = &cluster.hosts[i];
+            cluster.uptime(i) >= EXIT_TIMEOUT && !host.disk_full && host.slow_disk.is_none()
+        };
+        let zone = &cluster.hosts[host].options.zone;
+        let mut others = cluster.on_land_of(cluster.island_of[host], zone);
+        if is_healthy(host)
+            && is_healthy(duplicate)
+            && cluster.is_honest()
+            && cluster.time_since_link_fault() >= RECONNECT_TIME
+            && cluster.time_since_degradation() >= EXIT_TIMEOUT
+            && others.any(|(i, _)| i != host && i != duplicate && is_healthy(i))
+            && self.reported.insert(cluster.hosts[host].id)
+        {
+            return Err(format!(
+                "{} has the same key as this node, and both are still running",
+                cluster.hosts[duplicate].name
+            ));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,93 @@
+//! Checks that no leader assigns a slot to its zone while its records show that another zone holds the slot.
+//!
+//! The check uses the zone assignments on the leader's disk, from the leaders that it recognizes. A leader
+//! may inherit its predecessor's slots unchanged, and may adopt a slot that runs in its zone if no other zone
+//! holds it. Records from an incarnation that its disk has lost, which peers send back to it, do not count as
+//! taking slots. Two processes with one key are not checked: their records replace each other, so no disk
+//! shows which of them took a slot.
+
+use super::knowledge::RecordSet;
+use super::{Checker, Observed};
+use crate::cluster::Cluster;
+use orbweave_core::Output;
+use orbweave_core::allotment::Allotment;
+use orbweave_core::io::Write;
+use orbweave_state::record::RecordKind;
+
+/// Checks that no leader takes a slot that another zone holds. See the [module](self).
+#[derive(Debug, Default)]
+pub struct Allotments {
+    /// Slots that a leader has just taken. They are checked once the node has emitted all its outputs.
+    pending_slots: Vec<(String, u32)>,
+}
+
+impl Checker for Allotments {
+    fn name(&self) -> &'static str {
+        "allotments"
+    }
+
+    fn observe(&mut self, cluster: &Cluster, host: usize, event: &Observed<'_>) -> Result<(), String> {
+        match event {
+            Observed::Output(Output::Persist { writes, .. })
+                if !cluster.is_controlled(host) && !cluster.has_running_duplicate(host) =>
+            {
+                self.record_new_slots(cluster, host, writes);
+                Ok(())
+            }
+            Observed::Settled => self.pending_slots.drain(..).try_for_each(|(name, slot)| {
+                // For a workload that runs on every node, each zone has its own slots.
+                let on_each_node = |known| {
+                    let authority = cluster.authority_at(host, known);
+                    let spec = authority.and_then(|a| cluster.effective_spec_at(host, known, &name, &a));
+                    spec.is_some_and(|spec| spec.is_on_each_node())
+                };
+                if on_each_node(RecordSet::WithPending) || on_each_node(RecordSet::Durable) {
+                    return Ok(());
+                }
+                let holds = |known| {
+                    let elsewhere = cluster.remote_assignments_at(host, known, &name).into_iter();
+                    elsewhere.filter(|(_, a)| a.keeps(slot)).map(|(leader, _)| leader).collect::<Vec<_>>()
+                };
+                let latest_holders = holds(RecordSet::WithPending);
+                match holds(RecordSet::Durable).into_iter().find(|leader| latest_holders.contains(leader)) {
+                    None => Ok(()),
+                    Some(leader) => {
+                        let leader =
+                            cluster.host_of(&leader).map_or("an unknown node", |i| &cluster.hosts[i].name);
+                        Err(format!(
+                            "the leader assigned {name}/{slot} to its zone, a slot that {leader} holds for \
+                             another zone"
+                        ))
+                    }
+                }
+            }),
+            _ => Ok(()),
+        }
+    }
+}
+
+impl Allotments {
+    fn record_new_slots(&mut self, cluster: &Cluster, host: usize, writes: &[Write]) {
+        let is_known = |key: &[u8], value: &[u8]| {
+            let mut others = cluster.hosts.iter().enumerate().filter(|(i, _)| *i != host);
+            others.any(|(_, other)| other.disk.newest(key) == Some(value))
+        };
+        for write in writes {
+            if let Write::PutRecord { key, value } = write
+                && let Some(record) = cluster.read(value)
+                && record.id().kind == RecordKind::ALLOTMENT
+                && cluster.is_author(host, &record)
+                && !is_known(key, value)
+                && let Ok(allotment) = Allotment::decode(record.body())
+            {
+                let name = &record.id().key;
+                // The zone's earlier assignments, from any of its leaders.
+                let before = cluster.claims_assigned_to_zone(host, &allotment.zone, name);
+                let slots =
+                    allotment.claim.ranges.iter().flat_map(|range| range.slots.start..range.slots.end);
+                let taken = slots.filter(|slot| before.iter().all(|claim| claim.at(*slot).is_none()));
+                self.pending_slots.extend(taken.map(|slot| (name.clone(), slot)));
+            }
+        }
+    }
+}

@@ -1,0 +1,33 @@
+//! Measures the real time that nodes spend processing. The measurement does not affect the simulation.
+
+use std::rc::Rc;
+
+/// A function that returns real time in seconds.
+pub type WallClock = Rc<dyn Fn() -> f64>;
+
+/// Accumulator of the real time that nodes spend processing.
+#[derive(Default)]
+pub(crate) struct DecisionTimer {
+    clock: Option<WallClock>,
+    seconds: f64,
+}
+
+impl DecisionTimer {
+    /// Creates a timer that measures with `clock`.
+    pub fn with_clock(clock: WallClock) -> Self {
+        Self { clock: Some(clock), seconds: 0.0 }
+    }
+
+    /// Calls `decide` and adds its duration to the total.
+    pub fn time(&mut self, decide: impl FnOnce()) {
+        let Some(clock) = &self.clock else { return decide() };
+        let start = clock();
+        decide();
+        self.seconds += clock() - start;
+    }
+
+    /// Returns the total measured time in seconds, or 0 if there is no clock.
+    pub fn seconds(&self) -> f64 {
+        self.seconds
+    }
+}

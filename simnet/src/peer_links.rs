@@ -1,0 +1,46 @@
+//! The set of peers to which a host has a link.
+
+use std::collections::BTreeMap;
+
+/// Map from the index of each linked peer to the incarnation that the link connects to. A bitset speeds up
+/// the membership test, which runs for every message.
+#[derive(Debug, Default)]
+pub(crate) struct PeerLinks {
+    incarnations: BTreeMap<u32, u32>,
+    bits: Vec<u64>,
+}
+
+impl PeerLinks {
+    /// Returns whether there is a link to a peer.
+    pub fn contains_key(&self, peer: &u32) -> bool {
+        self.bits.get(*peer as usize / 64).is_some_and(|word| word & (1 << (peer % 64)) != 0)
+    }
+
+    /// Returns the peer incarnation that the link connects to.
+    pub fn get(&self, peer: &u32) -> Option<&u32> {
+        self.incarnations.get(peer)
+    }
+
+    /// Adds a link to an incarnation of a peer. Returns the incarnation of the link it replaces, if any.
+    pub fn insert(&mut self, peer: u32, incarnation: u32) -> Option<u32> {
+        let word = peer as usize / 64;
+        if self.bits.len() <= word {
+            self.bits.resize(word + 1, 0);
+        }
+        self.bits[word] |= 1 << (peer % 64);
+        self.incarnations.insert(peer, incarnation)
+    }
+
+    /// Removes the link to a peer.
+    pub fn remove(&mut self, peer: &u32) {
+        if let Some(word) = self.bits.get_mut(*peer as usize / 64) {
+            *word &= !(1 << (peer % 64));
+        }
+        self.incarnations.remove(peer);
+    }
+
+    /// Returns the indices of all linked peers in ascending order.
+    pub fn keys(&self) -> impl Iterator<Item = &u32> {
+        self.incarnations.keys()
+    }
+}

@@ -1,0 +1,56 @@
+//! Measures placement throughput: the time from the first submitted workload until its slots are running.
+
+use crate::cluster::Cluster;
+use orbweave_model::{Mono, Slots, WorkloadName};
+use serde::Serialize;
+use std::collections::BTreeMap;
+
+/// The number of slots that started, and the time that this took.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Serialize)]
+pub struct Filled {
+    /// Number of slots, over all measured workloads, that have run at least once.
+    pub replicas: u32,
+    /// Time from the first submission until the last of these slots first ran, in milliseconds.
+    pub ms: u64,
+    /// Slots started per second.
+    pub per_s: u64,
+    /// Real time that all nodes together spent in the core during this period, in seconds. It is measured on
+    /// one CPU core and excludes links, disks and executors.
+    pub deciding_s: f64,
+}
+
+/// Tracks the slots started for workloads whose names share a prefix.
+#[derive(Debug, Default)]
+pub(super) struct FillTracker {
+    /// Time of the first submission, and the seconds that nodes had spent in the core by then.
+    first_submission: Option<(Mono, f64)>,
+    started_slots: BTreeMap<WorkloadName, Slots>,
+    filled: Filled,
+}
+
+impl FillTracker {
+    /// Records that a workload was submitted.
+    pub fn record_submission(&mut self, cluster: &Cluster) {
+        self.first_submission.get_or_insert((cluster.time, cluster.decision_timer.seconds()));
+    }
+
+    /// Records that a slot has started.
+    pub fn record_start(&mut self, cluster: &Cluster, workload: &WorkloadName, slot: u32) {
+        let Some((since, deciding)) = self.first_submission else { return };
+        let ran = self.started_slots.entry(workload.clone()).or_default();
+        if ran.contains(slot) {
+            return;
+        }
+        ran.insert(slot);
+        let replicas = self.filled.replicas + 1;
+        let ms = cluster.time.since(since).as_millis() as u64;
+        let per_s = u64::from(replicas) * 1_000 / ms.max(1);
+        let deciding_s = cluster.decision_timer.seconds() - deciding;
+        self.filled = Filled { replicas, ms, per_s, deciding_s };
+    }
+
+    /// Returns the measurement so far.
+    pub fn filled(&self) -> Filled {
+        self.filled
+    }
+}
