@@ -224,7 +224,7 @@ fn job_run_accepts_the_component_before_or_after_its_inputs() {
 
 #[test]
 fn invalid_arguments_are_rejected_with_a_reason() {
-    assert!(parse_error("orbweave up --label tier").contains("\"tier\" is no label: write key=value"));
+    assert!(parse_error("orbweave up --label tier").contains("\"tier\" is not a label: write key=value"));
     assert!("".parse::<ZoneArg>().is_err() && "z".repeat(63).parse::<ZoneArg>().is_ok());
     let long = "z".repeat(64);
     for name in ["a/b", "nörd", long.as_str()] {
@@ -235,15 +235,17 @@ fn invalid_arguments_are_rejected_with_a_reason() {
         );
     }
     assert!(parse_error("orbweave up --port 65533").contains("65533 is not in 1..=65532"));
-    assert!(parse_error("orbweave up --memory lots").contains("\"lots\" is no amount of memory"));
-    assert!(parse_error("orbweave up --power 20").contains("\"20\" is no amount of power: write watts"));
+    assert!(parse_error("orbweave up --memory lots").contains("\"lots\" is not a valid amount of memory"));
+    assert!(
+        parse_error("orbweave up --power 20").contains("\"20\" is not a valid amount of power: write watts")
+    );
     assert!(
         parse_error("orbweave up --peer x@1.2.3.4:5").contains("a node id must be 64 hexadecimal digits")
     );
     assert!(parse_error("orbweave up --peer 10.0.0.1:8081").contains("write NODEID@HOST:PORT"));
-    assert!(parse_error("orbweave init Fleet").contains("\"Fleet\" is no name"));
+    assert!(parse_error("orbweave init Fleet").contains("\"Fleet\" is not a valid name"));
     assert!(parse_error("orbweave join ow1nonsense").contains("TICKET"));
-    assert!(parse_error("orbweave ticket create --ttl 1").contains("\"1\" is no length of time"));
+    assert!(parse_error("orbweave ticket create --ttl 1").contains("\"1\" is not a valid duration"));
     assert!(parse_error("orbweave scale hello 0").contains("run `orbweave delete NAME`"));
     assert!(parse_error("orbweave job run").contains("COMPONENT"));
     assert!(parse_error("orbweave deploy -f a.yaml --timeout 5s").contains("--wait"));

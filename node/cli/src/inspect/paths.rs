@@ -98,7 +98,7 @@ mod tests {
         let text = status_lines(&serde_json::from_value(paths).unwrap());
         let expected = [
             "  addresses     seed.example:8081, 10.0.0.1:8081",
-            "  NAT           symmetric: each peer sees another port of 203.0.113.2",
+            "  NAT           symmetric: each peer sees a different port of 203.0.113.2",
             "  HTTPS proxy   http://proxy.example:3128",
             "  relay         off",
             "  paths         b: via a (y)",

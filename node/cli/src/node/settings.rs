@@ -417,7 +417,9 @@ mod tests {
             error_for("# note\nlabel: [a=b]\n")
                 .contains(":2:1: unknown field `label`; did you mean `labels`?")
         );
-        assert!(error_for("labels: [tier]\n").starts_with("manifest:1:10: labels[0]: \"tier\" is no label"));
+        assert!(
+            error_for("labels: [tier]\n").starts_with("manifest:1:10: labels[0]: \"tier\" is not a label")
+        );
         assert!(
             error_for("zone: \"a b\"\n").starts_with("manifest:1:7: zone: \"a b\" is not a valid zone name")
         );

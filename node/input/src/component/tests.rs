@@ -46,8 +46,8 @@ fn error_for_an_unsupported_module_names_its_toolchain_and_a_fix() {
         (&[("go", "runtime.wasmExit")], "GOOS=wasip1 GOARCH=wasm"),
         (&[("env", "emscripten_resize_heap"), ("wasi_snapshot_preview1", "fd_write")], "Emscripten"),
         (&[("a", "a"), ("a", "b")], "Emscripten"),
-        (&[("env", "log")], "imports what no node has: env.log"),
-        (&[("wasi", "thread-spawn")], "imports what no node has: wasi.thread-spawn"),
+        (&[("env", "log")], "has imports that nodes do not provide: env.log"),
+        (&[("wasi", "thread-spawn")], "has imports that nodes do not provide: wasi.thread-spawn"),
         (&[("wasi_snapshot_preview1", "sock_open")], "sock_open"),
     ] {
         let message = adapt(&module_with_imports(imports, "_start"))
@@ -58,7 +58,7 @@ fn error_for_an_unsupported_module_names_its_toolchain_and_a_fix() {
     }
     let library = adapt(&module_with_imports(&[("wasi_snapshot_preview1", "sched_yield")], "work"));
     let message = library.map(|adapted| adapted.module_description).unwrap_err().to_string();
-    assert!(message.contains("no `main` to run and no type"), "{message}");
+    assert!(message.contains("neither a `main` to run nor an embedded component type"), "{message}");
 }
 
 #[test]
@@ -80,7 +80,7 @@ fn import_is_rejected_unless_a_link_or_the_workload_class_satisfies_it() {
     assert_eq!(error_for("counter", service(&[], true)), None);
     assert_eq!(error_for("hash-input", Role::Job), None);
     let no_topic = error_for("publish-request", service(&[], false)).unwrap();
-    assert!(no_topic.contains("names no topic: say `messages: { publish: [orders.new] }`"), "{no_topic}");
+    assert!(no_topic.contains("names no topic: add `messages: { publish: [orders.new] }`"), "{no_topic}");
 }
 
 #[test]

@@ -187,7 +187,7 @@ hosts:
         );
         assert_eq!(
             error_with("20_000", "2_000_000"),
-            "manifest:11:12: link[0].loss-ppm: 2000000 of a million"
+            "manifest:11:12: link[0].loss-ppm: 2000000 is more than one million"
         );
         assert!(
             error_with("1_500", "\"fast\"")
@@ -195,7 +195,7 @@ hosts:
         );
         assert!(
             error_with("to-ms = 30_000", "to-ms = 0")
-                .contains("link[0].contacts: one from 0 to 0 ms ends before")
+                .contains("link[0].contacts: the contact from 0 to 0 ms must end after")
         );
         assert!(
             error_with("start = 2026-11-27T20:15:00Z", "").contains("these times are relative to `start`")

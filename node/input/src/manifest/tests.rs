@@ -197,7 +197,7 @@ fn each_limit_is_enforced_and_reported() {
     );
     assert_eq!(
         error_with("name: hello", "name: Hello"),
-        "manifest:4:9: metadata.name: \"Hello\" is no name: 1 to 63 lower-case letters, digits and '-', \
+        "manifest:4:9: metadata.name: \"Hello\" is not a valid name: use 1 to 63 lower-case letters, digits and '-', \
          beginning and ending with a letter or digit"
     );
     assert_eq!(
@@ -234,7 +234,7 @@ fn route_path_allows_only_a_trailing_wildcard() {
 fn invalid_condition_is_reported_with_its_list_index() {
     assert_eq!(
         error_with("'!spot'", "tier within edge"),
-        "manifest:10:41: spec.placement.requires[1]: \"tier within edge\" is no condition: write key, !key, \
+        "manifest:10:41: spec.placement.requires[1]: \"tier within edge\" is not a condition: write key, !key, \
          key=value, key!=value, key in (a, b) or key notin (a, b)"
     );
     let many: Vec<_> = (0..33).map(|i| format!("k{i}")).collect();

@@ -122,7 +122,7 @@ mod tests {
         for (text, secret, why) in [
             ("redis://:battery@c", None, "write `keyvalue=`"),
             ("keyvalue=redis://:battery@c", None, "--secret"),
-            ("keyvalue=redis://c", Some("battery staple"), "no name"),
+            ("keyvalue=redis://c", Some("battery staple"), "not a valid name"),
             ("keyvalue=mesh", Some("login"), "omit --secret"),
             ("keyvalue.cart=mesh", None, "write `keyvalue.carts=`"),
             ("blobstore=mesh", None, "`uses.blobstore`"),

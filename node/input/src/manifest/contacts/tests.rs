@@ -128,7 +128,7 @@ fn tle_is_parsed_despite_changed_spaces_line_breaks_and_order() {
     let young = (0..10).map(young).find(|text| parse(text).is_ok()).unwrap();
     assert_eq!(parse_elements(&young.replace("   ", " ").replace("  ", " ")), expected);
     let damaged = parse_error(&collapsed.replace("51.6314", "51.6315"));
-    assert!(damaged.contains("blanks between its columns were lost"), "{damaged}");
+    assert!(damaged.contains("spaces between its columns were lost"), "{damaged}");
 }
 
 #[test]

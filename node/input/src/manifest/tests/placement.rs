@@ -121,7 +121,7 @@ fn placement_values_are_validated() {
         ),
         (
             "apartFrom: [db, Cache]",
-            "21: spec.placement.apartFrom[1]: \"Cache\" is no name: 1 to 63 lower-case letters, digits and \
+            "21: spec.placement.apartFrom[1]: \"Cache\" is not a valid name: use 1 to 63 lower-case letters, digits and \
              '-', beginning and ending with a letter or digit",
         ),
     ]);
@@ -142,7 +142,7 @@ fn near_requires_exactly_one_valid_target() {
         ),
         (
             "near: [{ workload: Db }]",
-            "24: spec.placement.near[0].workload: \"Db\" is no name: 1 to 63 lower-case letters, digits and \
+            "24: spec.placement.near[0].workload: \"Db\" is not a valid name: use 1 to 63 lower-case letters, digits and \
              '-', beginning and ending with a letter or digit",
         ),
         (
@@ -155,7 +155,7 @@ fn near_requires_exactly_one_valid_target() {
         ),
         (
             "near: [{ labels: [a, b within c] }]",
-            "26: spec.placement.near[0].labels[1]: \"b within c\" is no condition: write key, !key, \
+            "26: spec.placement.near[0].labels[1]: \"b within c\" is not a condition: write key, !key, \
              key=value, key!=value, key in (a, b) or key notin (a, b)",
         ),
         (
