@@ -54,26 +54,26 @@ pub struct Sign {
 /// Returns the violation that a defect is expected to cause.
 pub const fn sign_of(defect: Plant) -> Sign {
     let (checker, words) = match defect {
-        Plant::SmallerReadingWins => ("records", "takes the place of the newer"),
-        Plant::AnotherAuthorSupersedes => ("records", "and it does not know of it"),
-        Plant::DeletionForgotten => ("records", "and it does not know of it"),
+        Plant::SmallerReadingWins => ("records", "replaces the newer"),
+        Plant::AnotherAuthorSupersedes => ("records", "but not in its memory"),
+        Plant::DeletionForgotten => ("records", "but not in its memory"),
         Plant::TimerUnguarded => ("offers", "which it knows to be held"),
         Plant::PromiseBeforePersistence => ("promises-kept", "not durable"),
-        Plant::SelfDoubtOff => ("deaths", "without a doubt about itself"),
+        Plant::SelfDoubtOff => ("deaths", "without entering self-doubt"),
         Plant::AdmissionSkipped => ("placement", "do not"),
         Plant::LoserDrainsFirst | Plant::BothRivalsDrain | Plant::DrainDropsTheLast => {
             ("work-kept", "for no reason")
         }
-        Plant::OneVerdictSuffices => ("deaths", "alone says so"),
+        Plant::OneVerdictSuffices => ("deaths", "only one watcher"),
         Plant::LastRangeDropped => ("reconciled", "lacks"),
-        Plant::HoldBackOff => ("records", "before its time"),
-        Plant::SignatureUnchecked => ("records", "nobody signed"),
+        Plant::HoldBackOff => ("records", "too early"),
+        Plant::SignatureUnchecked => ("records", "without a valid signature"),
         Plant::HashOrder => (TRACE_CHECKER, ""),
         Plant::GateIgnored => ("rollouts", "before its turn"),
-        Plant::RollbackUndone => ("rollouts", "was taken back"),
+        Plant::RollbackUndone => ("rollouts", "was rolled back"),
         Plant::SplitZoneCountedOnce => ("allotments", "holds for another"),
         Plant::AllotmentsAddedTwice => ("work-kept", "for no reason"),
-        Plant::QuotaAtPlacerOnly => ("placement", "what holds is"),
+        Plant::QuotaAtPlacerOnly => ("placement", "not in the specification"),
         Plant::LeaseFromTheAnswer | Plant::VoterForgets | Plant::FollowsUnsealed => {
             ("one-at-a-time", "and so does")
         }
@@ -81,7 +81,7 @@ pub const fn sign_of(defect: Plant) -> Sign {
         Plant::FenceUnchecked => ("keepers", "which is older than"),
         Plant::StopAfterIgnored => (EXPECTATION_CHECKER, "instances of"),
         Plant::SurrogateStays => (EXPECTATION_CHECKER, "covered"),
-        Plant::CustodyEndsEarly => ("messages", "never got"),
+        Plant::CustodyEndsEarly => ("messages", "never received"),
         Plant::ReadFromOne | Plant::PromiseBroken => ("stores", "not linearizable"),
     };
     Sign { checker, words }

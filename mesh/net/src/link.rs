@@ -158,7 +158,7 @@ impl Links {
         let mut table = self.table.write().unwrap_or_else(PoisonError::into_inner);
         let outcome = match table.get(&link.peer) {
             None if table.len() >= LINKS_MAX => {
-                link.connection.close(close::BUSY.into(), b"this node takes no more links");
+                link.connection.close(close::BUSY.into(), b"link limit reached");
                 return InstallOutcome::Refused;
             }
             None => InstallOutcome::Up,

@@ -391,7 +391,7 @@ impl Net {
     pub fn hang_up(&self, peer: NodeId) {
         if let Some(link) = self.shared.links.get(&peer) {
             self.shared.links.close_superseded(&link);
-            link.connection.close(close::OUT_OF_CONTACT.into(), b"the contact is over");
+            link.connection.close(close::OUT_OF_CONTACT.into(), b"contact ended");
         }
     }
 
@@ -403,10 +403,10 @@ impl Net {
         let relayed = paths.filter(|path| matches!(path.path, PathKind::Relayed { .. }));
         let relayed: Vec<_> = relayed.filter_map(|path| self.shared.links.get(&path.peer)).collect();
         if !relayed.is_empty() {
-            relayed.iter().for_each(|link| link.connection.close(close::SHUTDOWN.into(), b"this node stops"));
+            relayed.iter().for_each(|link| link.connection.close(close::SHUTDOWN.into(), b"shutting down"));
             tokio::time::sleep(2 * CLOSE_GRACE).await;
         }
-        self.shared.endpoint.close(close::SHUTDOWN.into(), b"this node stops");
+        self.shared.endpoint.close(close::SHUTDOWN.into(), b"shutting down");
         // If a peer does not acknowledge in time, only the close notification is lost.
         let _ = timeout(SHUTDOWN_GRACE, self.shared.endpoint.wait_idle()).await;
         self.shared.socket.tunnels.close_all();

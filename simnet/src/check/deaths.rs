@@ -142,7 +142,7 @@ impl Deaths {
         if others + 1 >= MEMBERS_MIN && all.len() > others / 2 && !explained {
             let count = all.len();
             return Err(format!(
-                "the node declared {count} of {others} peers down without a doubt about itself (self-doubt)"
+                "the node declared {count} of {others} peers down without entering self-doubt"
             ));
         }
         Ok(())
@@ -162,7 +162,7 @@ fn check_multiple_verdicts(cluster: &Cluster, host: usize, event: &Event) -> Res
     let own = cluster.host_of(&cluster.hosts[host].id).unwrap_or(host);
     match (names.next(), names.next()) {
         (Some(one), None) if one != cluster.hosts[own].name => {
-            Err(format!("{}, but watcher {one} alone says so", event.text))
+            Err(format!("{}, but only one watcher reported it: {one}", event.text))
         }
         _ => Ok(()),
     }

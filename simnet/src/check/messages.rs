@@ -182,7 +182,7 @@ impl Checker for Messages {
             {
                 let (host, ms) = (&cluster.hosts[*host].name, at.since(Mono(0)).as_millis());
                 return Err(format!(
-                    "{workload} never got a message that {host} acknowledged: published to {topic} at {ms} ms"
+                    "{workload} never received a message that {host} acknowledged: published to {topic} at {ms} ms"
                 ));
             }
         }

@@ -145,7 +145,7 @@ impl Placement {
             .ok_or("no operator requested the workload")?;
         if spec.deleted || slot >= spec.replicas {
             return Err(format!(
-                "the specification lacks the slot: what holds is {} replicas, deleted: {}",
+                "the slot is not in the specification, which has {} replicas, deleted: {}",
                 spec.replicas, spec.deleted
             ));
         }

@@ -104,7 +104,7 @@ impl Records {
         if cluster.is_controlled(host) {
             return Ok(());
         }
-        let record = cluster.read(value).ok_or("the node stored a record that nobody signed")?;
+        let record = cluster.read(value).ok_or("the node stored a record without a valid signature")?;
         if wire::encode(record.id()) != key {
             return Err(format!("{record:?} replaces another author's record"));
         }
@@ -113,7 +113,7 @@ impl Records {
             let latest = cluster.corrected_wall_time(host) + limit::CLOCK_AHEAD_MAX;
             if record.hlc().wall > latest {
                 let ahead = record.hlc().wall.0 - latest.0;
-                return Err(format!("{record:?} was accepted {ahead} ms before its time"));
+                return Err(format!("{record:?} was accepted {ahead} ms too early"));
             }
         }
         let same = |write: &Write| match write {
@@ -133,7 +133,7 @@ impl Records {
             // A node's own record replaces its previous one, regardless of timestamps.
             Some(_) if cluster.is_author(host, &record) => Ok(()),
             Some(held) if record_precedence(&held) > record_precedence(&record) => {
-                Err(format!("{record:?} takes the place of the newer {held:?}"))
+                Err(format!("{record:?} replaces the newer {held:?}"))
             }
             _ => Ok(()),
         }
@@ -181,11 +181,7 @@ fn check_drop(cluster: &Cluster, host: usize, key: &[u8], writes: &[Write]) -> R
         }
         _ => false,
     });
-    if revoked {
-        Ok(())
-    } else {
-        Err(format!("{record:?} was dropped before its time, without a revocation"))
-    }
+    if revoked { Ok(()) } else { Err(format!("{record:?} was dropped too early, without a revocation")) }
 }
 
 /// Returns whether a record's author, or the node whose certificate it renews, is revoked.
@@ -218,7 +214,7 @@ fn check_memory_matches_disk(cluster: &Cluster, i: usize) -> Result<(), String> 
             PERMANENT_KINDS.contains(kind) || record.hlc().wall + ttl > now + limit::CLOCK_AHEAD_MAX;
         let trusted = authority.as_ref().is_some_and(|a| !is_revoked(a, record.id()));
         if !staged && is_live && trusted && !in_memory.contains(&record.digest()) {
-            return Err(format!("{record:?} is on the node's disk, and it does not know of it"));
+            return Err(format!("{record:?} is on the node's disk, but not in its memory"));
         }
     }
     match in_memory.difference(&written).next() {

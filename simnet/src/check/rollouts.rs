@@ -134,7 +134,7 @@ fn check_start(
         };
     }
     if failed {
-        return Err("was taken back after a failure".into());
+        return Err("was rolled back after a failure".into());
     }
     let max_unavailable = rollout.max_unavailable as usize;
     let had_settled = had_settled || settled_here == Some(mark);

@@ -65,7 +65,10 @@ fn forged_record_on_disk_is_detected() {
     let stolen =
         orbweave_state::record::Record::sign(&key, mesh, id.kind, &id.key, hlc, record.body().to_vec());
     cluster.feed(0, Input::Gossip { bytes: stolen });
-    let seen = cluster.violations().iter().any(|v| v.checker == "records" && v.words.contains("none that"));
+    let seen = cluster
+        .violations()
+        .iter()
+        .any(|v| v.checker == "records" && v.words.contains("not created by its author"));
     assert!(seen, "{:?}", cluster.violations());
 }
 

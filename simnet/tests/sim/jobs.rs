@@ -143,7 +143,7 @@ fn evicted_job_does_not_run_again() {
     let id = cluster.submit_job(0, "first", &spec);
     cluster.run(secs(5));
     let error = cluster.hosts[0].replies[&id].clone().unwrap_err();
-    assert!(error.contains("is over, and is not run again"), "{error}");
+    assert!(error.contains("has already finished, and is not run again"), "{error}");
 }
 
 #[test]
@@ -232,7 +232,7 @@ fn job_is_aborted_if_its_source_job_is_cancelled() {
     cluster.expect(secs(20), |c| finished_batches(c, "second").map(drop));
     let (results, _) = jobs_told(&cluster, "second").unwrap();
     let Conclusion::NotRun(why) = &results[&0] else { panic!("{results:?}") };
-    assert!(why.contains("called off"), "{why}");
+    assert!(why.contains("was cancelled"), "{why}");
     assert_no_violations(&cluster);
 }
 

@@ -36,8 +36,7 @@ fn plot_labels_its_hosts_workloads_units_and_colours() {
             _ => {}
         }
     }
-    let all =
-        ["node-0", "node-5", "app-0", "virtual time", "60 s", "kB/s", "knows who is there", "all is mended"];
+    let all = ["node-0", "node-5", "app-0", "virtual time", "60 s", "kB/s", "accurate view", "healed"];
     for word in all {
         assert!(words.contains(word), "the plot does not contain {word}:\n{words}");
     }

@@ -59,7 +59,7 @@ async fn handle_incoming(shared: &Arc<Shared>, incoming: quinn::Incoming) {
         return;
     };
     if peer == shared.id {
-        connection.close(close::PROTOCOL.into(), b"this is yourself");
+        connection.close(close::PROTOCOL.into(), b"connection to self");
         return;
     }
     if let Some(links) = &shared.options.emulated {

@@ -28,7 +28,7 @@ pub(crate) async fn run(shared: Arc<Shared>) {
                 Output::PathChanged(peer) => handle_path_change(&shared, peer),
                 Output::Close(peer) => {
                     if let Some(link) = shared.links.get(&peer) {
-                        link.connection.close(close::OUT_OF_CONTACT.into(), b"another node has its address");
+                        link.connection.close(close::OUT_OF_CONTACT.into(), b"address taken by another node");
                     }
                 }
                 Output::AliveWithoutPath { peer } => shared.gate.handle_alive_without_link(peer),

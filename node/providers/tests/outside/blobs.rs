@@ -124,15 +124,16 @@ async fn objects_are_stored_as_files_and_cannot_escape_the_directory() {
     assert_eq!(files(&outside), ["key"]);
 
     put(&container, "a/b", "x").await;
-    for name in ["a", "a/b/c"] {
+    for (name, reason) in [("a", "is a directory that contains"), ("a/b/c", "another object as a directory")]
+    {
         let error = container.put(name.into(), chunks(&[b"x"])).await.unwrap_err();
-        assert!(error.contains("as a folder"), "{error}");
+        assert!(error.contains(reason), "{error}");
     }
     let none = images(&directory_providers(None)).info("a".into()).await.unwrap_err();
     assert!(none.contains("--allow-folder photos=PATH"), "{none}");
     let gone =
         images(&directory_providers(Some(&dir.path().join("gone")))).info("a".into()).await.unwrap_err();
-    assert!(gone.contains("its folder cannot be opened"), "{gone}");
+    assert!(gone.contains("cannot open the container's directory"), "{gone}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -148,11 +149,11 @@ async fn bucket_stores_objects_only_for_workloads_with_its_login() {
     let private = refused(&s3.grant(&[], "shop")).await;
     assert!(private.contains("--allow-network"), "{private}");
     let unnamed = images(&s3.grant(&[LOOPBACK], "shop")).put("a//b".into(), chunks(&[])).await.unwrap_err();
-    assert!(unnamed.contains("no name for a bucket"), "{unnamed}");
+    assert!(unnamed.contains("not a valid object name in a bucket"), "{unnamed}");
     let wrong = format!("http://me:battery@s3.test:{}\nfor: shop\n", s3.port);
     write_login(s3.secrets.path(), &wrong);
     let wrong = refused(&s3.grant(&[LOOPBACK], "shop")).await;
-    assert!(wrong.contains("see its login") && !wrong.contains("battery"), "{wrong}");
+    assert!(wrong.contains("check the credentials") && !wrong.contains("battery"), "{wrong}");
 }
 
 #[tokio::test]

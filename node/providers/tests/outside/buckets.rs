@@ -93,7 +93,7 @@ async fn a_session_token_is_sent_and_odd_keys_do_not_break_a_list() {
     assert_eq!(names(&shared).await, [" spaced ", "folder/file", "plus+percent%41"]);
     assert_eq!(get(&shared, "plus+percent%41", FULL_RANGE).await.unwrap(), b"other");
     node.login(&origin, &s3.session.replace("SessionToken", "Unused"));
-    assert!(shared.info("folder/file".into()).await.unwrap_err().contains("see its login"));
+    assert!(shared.info("folder/file".into()).await.unwrap_err().contains("check the credentials"));
 }
 
 #[tokio::test]

@@ -60,7 +60,7 @@ async fn a_request_goes_to_a_host_and_port_that_the_manifest_names_and_nowhere_e
     ] {
         let HttpFailure { code, why } = expect_failure(&providers, &url).await;
         assert!(matches!(code, HttpError::HttpRequestDenied), "{url}: {code:?}");
-        assert!(why.unwrap().contains("say `uses: { http: ["), "{url}");
+        assert!(why.unwrap().contains("add `uses: { http: ["), "{url}");
     }
     let misleading = expect_failure(&providers, &format!("http://api.test:{port}@127.0.0.1:{port}/")).await;
     assert!(matches!(misleading.code, HttpError::HttpRequestUriInvalid));

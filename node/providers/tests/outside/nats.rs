@@ -91,7 +91,7 @@ async fn nats_store_supports_get_set_increment_swap_and_list() {
     assert_eq!(got, [Some(vec![0, 255]), None, bytes("1")]);
     assert_eq!(store.add("a".into(), -3, TIMEOUT).await, Ok(-2));
     assert_eq!(store.add("fresh".into(), 5, TIMEOUT).await, Ok(5));
-    assert!(store.add("b/c.d".into(), 1, TIMEOUT).await.unwrap_err().contains("is no number"));
+    assert!(store.add("b/c.d".into(), 1, TIMEOUT).await.unwrap_err().contains("is not a number"));
     assert_eq!(store.swap("a".into(), bytes("1"), vec![9], TIMEOUT).await, Ok(false));
     assert_eq!(store.swap("a".into(), bytes("-2"), vec![9], TIMEOUT).await, Ok(true));
     assert_eq!(store.swap("new".into(), None, vec![], TIMEOUT).await, Ok(true));
@@ -113,7 +113,10 @@ async fn nats_store_supports_get_set_increment_swap_and_list() {
     assert_eq!((keys.len(), pages), (1_203, 2));
     assert!(store.keys(Some(99), TIMEOUT).await.unwrap_err().contains("from the start"));
     for key in ["a b", "", "a..b", "*", ">", "a\r\nPUB x 0"] {
-        assert!(store.get(vec![key.into()], TIMEOUT).await.unwrap_err().contains("no key for NATS"), "{key}");
+        assert!(
+            store.get(vec![key.into()], TIMEOUT).await.unwrap_err().contains("not a valid NATS key"),
+            "{key}"
+        );
     }
 }
 

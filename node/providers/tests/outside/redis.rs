@@ -203,7 +203,7 @@ async fn connection_is_closed_if_the_server_never_responds_or_sends_an_endless_r
     };
     let (result, ()) = tokio::join!(store.get(vec!["a".into()], TIMEOUT), endless);
     let result = result.unwrap_err();
-    assert!(result.contains("ask for fewer keys"), "{result}");
+    assert!(result.contains("request fewer keys"), "{result}");
 }
 
 #[tokio::test]

@@ -54,9 +54,7 @@ async fn placeholder_is_substituted_only_for_listed_hosts_and_plain_http_require
         let response = client.send(request, Timeouts::each(Duration::from_secs(10))).await;
         Ok::<_, String>(response.map_err(|e| e.why.unwrap())?.into_body().collect().await.unwrap().to_bytes())
     };
-    assert!(
-        echo_header("https", other, "~secret~token~").await.unwrap_err().contains("only for the `hosts`")
-    );
+    assert!(echo_header("https", other, "~secret~token~").await.unwrap_err().contains("only to the `hosts`"));
     assert!(echo_header("http", plain, "~secret~token~").await.unwrap_err().contains("plainHttp"));
     assert!(echo_header("https", api, "~secret~key~").await.unwrap_err().contains("`header: authorization`"));
     assert!(servers.iter().all(|server| server.connections() == 0));

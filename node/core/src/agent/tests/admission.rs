@@ -37,7 +37,7 @@ fn slot_is_claimed_if_no_rule_refuses_it() {
 
 #[test]
 fn a_workload_that_is_not_known_yet_is_refused() {
-    let unknown = "does not know this generation yet";
+    let unknown = "has not received this generation yet";
     assert_eq!(refusal(|_, offer| offer.workload = "other".parse().unwrap()), unknown);
     assert_eq!(refusal(|_, offer| offer.generation = 2), unknown);
 }
@@ -49,7 +49,7 @@ fn leaving_node_refuses_offers() {
 
 #[test]
 fn cut_off_node_refuses_workloads_that_need_a_majority() {
-    let cut_off = "does not see most of its zone, and must not run this workload then";
+    let cut_off = "cannot reach a majority of its zone, which this workload requires";
     assert_eq!(refusal(|bench, _| bench.mock.is_cut_off = true), cut_off);
 }
 
@@ -65,7 +65,7 @@ fn draining_slot_is_refused() {
         bench.hold(0);
         bench.claim_elsewhere(0, 2, Phase::Running);
     };
-    assert_eq!(refusal(drains), "still ends an earlier instance of this replica");
+    assert_eq!(refusal(drains), "is still stopping an earlier instance of this replica");
 }
 
 #[test]
@@ -78,7 +78,7 @@ fn node_with_an_unwritable_disk_refuses_offers() {
 
 #[test]
 fn offer_based_on_a_stale_view_is_refused() {
-    let stale = "holds more of this workload than the placer knew";
+    let stale = "holds more replicas of this workload than the placer expected";
     assert_eq!(refusal(|_, offer| offer.slot = 4), stale, "there are four slots");
     assert_eq!(refusal(|bench, _| bench.deploy(|spec| *spec = WorkloadSpec::deletion(2))), stale);
     assert_eq!(refusal(|bench, _| bench.mock.assignment = Assignment::Elsewhere), stale);
@@ -102,7 +102,7 @@ fn running_slot_is_taken_only_if_its_holder_is_suspected_or_hands_it_over() {
 
 #[test]
 fn a_slot_beyond_the_quota_is_refused() {
-    let used_up = "knows that the quota of namespace default is used up";
+    let used_up = "reports that the quota of namespace default is exhausted";
     let beyond = |slot| {
         move |bench: &mut Bench, offer: &mut Offer| {
             bench.set_quota(2);
@@ -127,7 +127,7 @@ fn offer_is_refused_when_the_claim_is_full() {
             *offer = Offer { slot: 2 * count, held: count, ..offer.clone() };
         }
     };
-    assert_eq!(refusal(fill(max_ranges)), "has no instance left");
+    assert_eq!(refusal(fill(max_ranges)), "has no capacity for another replica");
     assert_eq!(decide(fill(max_ranges - 1)), claims_slots(2 * (max_ranges - 1), 2 * max_ranges - 1));
 }
 
