@@ -65,7 +65,7 @@ async fn application_is_deployed_linked_updated_and_deleted_as_a_unit() {
     let planned: Value = serde_json::from_str(&planned.stdout).unwrap();
     assert_eq!(planned["deleted"][0], "shop-greeter");
     let output = first.run(&["deploy", "-f", path]).await.ok();
-    assert!(output.contains("Deleted shop-greeter, which the manifest names no more"), "{output}");
+    assert!(output.contains("Deleted shop-greeter, which is no longer in the manifest"), "{output}");
     wait_for("the end of the greeter", secs(20), async || {
         let response = http_request(last.ingress(), "shop.mesh", "/Ada", "").await.ok()?;
         (response.status.is_server_error()).then_some(())

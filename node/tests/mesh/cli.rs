@@ -18,7 +18,7 @@ async fn readme_commands_start_a_service_on_three_nodes() {
     let listen_flags = ["--listen", "127.0.0.1", "--no-mdns"];
 
     let output = a.run(&["init", "fleet", "--name", "a"]).await.ok();
-    assert!(output.contains("Founded the mesh fleet"), "{output}");
+    assert!(output.contains("Created the mesh fleet"), "{output}");
     let port_flag = port(a);
     let up = [&["up", "-d", "--label", "tier=cloud", &port_flag], &listen_flags[..]].concat();
     let output = a.run(&up).await.ok();
@@ -156,7 +156,7 @@ async fn call_accepts_wave_arguments_and_logs_show_guest_output() {
     holder.run(&["deploy", "-f", nowhere.to_str().unwrap()]).await.ok();
     let output = holder.run(&["logs", "nowhere", "-o", "json"]).await;
     assert!(
-        output.stderr.contains("it does not run") && output.stderr.contains(" why nowhere`"),
+        output.stderr.contains("it is not running") && output.stderr.contains(" why nowhere`"),
         "{}",
         output.stderr
     );
@@ -236,9 +236,9 @@ async fn unknown_name_error_suggests_the_closest_name_and_the_list_command() {
         "{}",
         output.stderr
     );
-    assert!(output.stderr.contains("`apartFrom` keeps nothing away until then"), "{}", output.stderr);
+    assert!(output.stderr.contains("until then, `apartFrom` has no effect"), "{}", output.stderr);
     let output = node.run(&["describe", "welcome"]).await.ok();
-    assert!(output.contains("Link         orbweave:examples/greeter is answered by greter\n"), "{output}");
+    assert!(output.contains("Link         orbweave:examples/greeter is provided by greter\n"), "{output}");
     let output: Value = node.run(&["describe", "welcome", "-o", "json"]).await.json();
     assert_eq!(
         (&output["links"][0]["workload"], &output["workload"]["name"]),
@@ -284,7 +284,7 @@ async fn invalid_input_is_rejected_with_a_helpful_error() {
         (&["ticket", "create", "--uses", "0"], "0"),
         (&["ticket", "create", "--ttl", "soon"], "soon"),
         (&["init", "again"], "already"),
-        (&["up"], "already runs"),
+        (&["up"], "is already running"),
         (&["call", "No_Such"], "No_Such"),
         (&["frobnicate"], "frobnicate"),
         (&["join", "ow1nonsense"], "ticket"),

@@ -75,8 +75,8 @@ async fn two_nodes_that_disagree_about_the_time_do_not_duplicate_replicas() {
         .await;
     mesh.nodes[1].kill();
     up_with_fake_clock(&mut mesh.nodes[1], &faketime, "+3600").await;
-    wait_for_event(&mesh.nodes[1], EventKind::Clock, "nobody else says which is right").await;
-    wait_for_event(&mesh.nodes[0], EventKind::Clock, "nobody else says which is right").await;
+    wait_for_event(&mesh.nodes[1], EventKind::Clock, "no third node can confirm which is correct").await;
+    wait_for_event(&mesh.nodes[0], EventKind::Clock, "no third node can confirm which is correct").await;
     // Wait longer than a starting node does before it places slots that appear vacant.
     tokio::time::sleep(secs(15)).await;
     assert_eq!(count_replicas(&mesh.nodes).await, 2);

@@ -46,7 +46,7 @@ async fn doctor_distinguishes_a_healthy_node_from_a_stopped_one_and_reports_the_
         ("reach-udp", "n2 reaches this node over UDP"),
         ("reach-tcp", "n2 reaches this node over TCP"),
         ("clock", "agrees with that of n2"),
-        ("certificate", "the certificate of n1 holds until"),
+        ("certificate", "the certificate of n1 is valid until"),
         ("version", "all members run version"),
         ("links", "linked members: 1"),
     ] {
@@ -106,10 +106,10 @@ async fn unreachable_peer_is_reported_and_the_suggested_fix_reconnects_it() {
     assert_eq!(finding.level, Level::Error, "nobody else is linked");
     assert!(finding.what.contains(&format!("n1 at {}", before.ports.mesh)), "{finding:?}");
     let output = mesh.nodes[1].run(&["status"]).await.ok();
-    assert!(output.contains("sought in vain") && output.contains(" doctor`"), "{output}");
+    assert!(output.contains("failed to connect to") && output.contains(" doctor`"), "{output}");
     wait_for("the event", secs(30), async || {
         let events = mesh.nodes[1].events().await;
-        events.into_iter().find(|e| e.kind == EventKind::Trouble && e.text.contains("sought in vain"))
+        events.into_iter().find(|e| e.kind == EventKind::Trouble && e.text.contains("failed to connect to"))
     })
     .await;
     // Follow the advice, using the address from the other node's status.
@@ -150,7 +150,7 @@ async fn status_reports_a_network_that_allows_tcp_but_blocks_udp() {
     let finding = wait_for_finding(&mesh.nodes[0], "udp-blocked").await;
     assert!(finding.what.contains(&format!("n2 at {}", blocked.ports.mesh)), "{finding:?}");
     let output = mesh.nodes[0].run(&["status"]).await.ok();
-    assert!(output.contains("the network lets TCP pass and UDP not"), "{output}");
+    assert!(output.contains("the network allows TCP but blocks UDP"), "{output}");
     greeter.abort();
     let _ = greeter.await;
     mesh.nodes[1].up().await;

@@ -26,7 +26,10 @@ async fn drain_moves_all_replicas_without_failing_a_request() {
     let load = Load::start(node);
     let output = node.run(&["drain", &victim, "--wait"]).await;
     assert!(output.stderr.contains(&format!("{victim} holds no")), "{}", output.stderr);
-    assert_eq!(output.ok(), format!("Drains {victim}: what it holds goes to others\n"));
+    assert_eq!(
+        output.ok(),
+        format!("Draining {victim}: its replicas, messages and data move to other nodes\n")
+    );
     node.wait_for_response("hello.mesh", secs(20)).await;
     load.finish().await;
 
@@ -45,10 +48,13 @@ async fn drain_moves_all_replicas_without_failing_a_request() {
     })
     .await;
     assert!(!holders(&mesh).await.contains(&victim));
-    assert!(node.run(&["why", "hello/0"]).await.ok().contains("is cordoned, and takes nothing new"));
+    assert!(node.run(&["why", "hello/0"]).await.ok().contains("is cordoned and accepts no new work"));
 
-    assert_eq!(node.run(&["uncordon", &victim]).await.ok(), format!("{victim} is a place for work again\n"));
-    assert_eq!(node.run(&["uncordon", &victim]).await.ok(), format!("{victim} is in service already\n"));
+    assert_eq!(
+        node.run(&["uncordon", &victim]).await.ok(),
+        format!("Uncordoned {victim}: it accepts new work again\n")
+    );
+    assert_eq!(node.run(&["uncordon", &victim]).await.ok(), format!("{victim} is already in service\n"));
     node.run(&["scale", "hello", "6", "--wait"]).await.ok();
     assert!(holders(&mesh).await.contains(&victim), "it takes work again");
     assert!(node.run(&["cordon", "nobody"]).await.failed().contains("no node is called"));
@@ -70,7 +76,7 @@ async fn the_last_replica_stays_on_a_drained_node_until_another_can_take_it() {
         "nothing is lost"
     );
     let why = node.run(&["why", "hello"]).await.ok();
-    assert!(why.contains("it goes to another node once one runs it: its node is drained"), "{why}");
+    assert!(why.contains("it will move once another node is running it: its node is drained"), "{why}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -94,7 +100,10 @@ async fn replicas_keep_running_until_a_node_meets_their_new_requirements() {
     std::fs::write(&file, requires("wroker")).unwrap();
     node.run(&deploy).await.ok();
     let why = node.run(&["why", "hello"]).await.ok();
-    assert!(why.contains("once one runs it: its labels do not satisfy `role=wroker`"), "{why}");
+    assert!(
+        why.contains("once another node is running it: its labels do not satisfy `role=wroker`"),
+        "{why}"
+    );
     assert_eq!(holders(&mesh).await, ["n1"]);
     std::fs::write(&file, requires("worker")).unwrap();
     node.run(&deploy).await.ok();

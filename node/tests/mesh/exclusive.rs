@@ -27,14 +27,14 @@ async fn counter_continues_after_its_voters_change_and_its_node_is_killed() {
         last = next;
     }
     for (before, after, reason) in [
-        ("lease: 2s", "lease: 5s", "counter has a lease of 2000ms, which stays"),
-        ("class: exclusive, lease: 2s", "", "counter is exclusive, and stays so"),
+        ("lease: 2s", "lease: 5s", "counter has a lease of 2000ms, which cannot be changed"),
+        ("class: exclusive, lease: 2s", "", "counter is exclusive and must remain so"),
     ] {
         let file = mesh.root.path().join("other.yaml");
         std::fs::write(&file, manifest("counter", "counter", &SPEC.replace(before, after))).unwrap();
         let plan = mesh.nodes[0].run(&["plan", "-f", file.to_str().unwrap()]).await;
         assert!(
-            plan.stdout.contains(&format!("It would be refused: {reason}")),
+            plan.stdout.contains(&format!("The deployment would be rejected: {reason}")),
             "{}{}",
             plan.stdout,
             plan.stderr

@@ -43,13 +43,10 @@ async fn service_has_its_assets_on_every_node_and_a_scratch_dir_per_replica() {
     let planned = node.run(&["plan", "-f", path]).await.stdout;
     assert!(planned.contains("spec.uses.files./tmp"), "{planned}");
     let deployed = node.run(&["deploy", "-f", path]).await;
-    assert!(
-        deployed.stderr.contains("1 file with 6 B travel with the component, for /assets"),
-        "{deployed:?}"
-    );
+    assert!(deployed.stderr.contains("bundled 1 file (6 B) with the component, for /assets"), "{deployed:?}");
     assert!(deployed.ok().contains("; may use files /assets, /tmp\n"));
     let described = node.run(&["describe", "files"]).await.ok();
-    for line in ["files /assets: travels with the component, read-only", "files /tmp: scratch, 1Mi"] {
+    for line in ["files /assets: bundled with the component, read-only", "files /tmp: scratch, 1Mi"] {
         assert!(described.contains(line), "{described}");
     }
     assert!(node.run(&["deploy", "-f", path]).await.ok().contains("is unchanged"));
@@ -141,9 +138,12 @@ async fn jobs_read_their_assets_and_oversized_assets_are_rejected_immediately() 
     write("large", "large");
     let started = Instant::now();
     let refused = mesh.nodes[0].run(&run).await.failed();
-    assert!(refused.contains("`uses.files` names 1024.0 GiB") && refused.contains("blobstore"), "{refused}");
+    assert!(refused.contains("`uses.files` total 1024.0 GiB") && refused.contains("blobstore"), "{refused}");
     assert!(started.elapsed() < secs(2), "{:?}", started.elapsed());
     write("missing", "missing.txt");
     let refused = mesh.nodes[0].run(&run).await.failed();
-    assert!(refused.contains("missing.txt, which cannot be read"), "{refused}");
+    assert!(
+        refused.contains("cannot read ") && refused.contains("missing.txt from `uses.files`"),
+        "{refused}"
+    );
 }

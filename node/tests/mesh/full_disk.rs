@@ -76,7 +76,7 @@ async fn temporarily_full_disk_does_not_stop_running_replicas() {
     println!("{}: {}", failed.text, failed.cause.unwrap_or_default());
     wait_for("the other node hears of it", secs(30), async || {
         let nodes = mesh.nodes[0].run(&["nodes"]).await.ok();
-        nodes.contains("Alive, takes nothing new").then_some(())
+        nodes.contains("Alive, not accepting new work").then_some(())
     })
     .await;
     mesh.nodes[0].deploy(&manifest("news", "hello-http", &route("news"))).await;
@@ -90,7 +90,7 @@ async fn temporarily_full_disk_does_not_stop_running_replicas() {
     wait_for_event(&mesh.nodes[1], EventKind::DiskBack).await;
     wait_for("the other node hears that it takes work again", secs(30), async || {
         let nodes = mesh.nodes[0].run(&["nodes"]).await.ok();
-        (!nodes.contains("takes nothing new")).then_some(())
+        (!nodes.contains("not accepting new work")).then_some(())
     })
     .await;
     mesh.nodes[0].deploy(&manifest("later", "greeter", "replicas: 2\n")).await;

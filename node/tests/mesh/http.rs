@@ -95,7 +95,7 @@ async fn bodies_of_sixteen_mebibytes_pass_and_longer_ones_are_refused() {
 
             let refused = http_expect_continue(node.ingress(), host, oversized.len()).await;
             assert!(refused.starts_with("HTTP/1.1 413 "), "{host} at {}: {refused}", node.name);
-            assert!(refused.contains("at most 16777216 bytes"), "{refused}");
+            assert!(refused.contains("exceeds the limit of 16777216 bytes"), "{refused}");
         }
         let refused = http_post_chunked(node.ingress(), "held.mesh", "/", oversized.clone()).await.unwrap();
         assert_eq!(refused.status, 413, "{}", refused.text());

@@ -173,11 +173,11 @@ async fn ambiguous_requests_and_websocket_upgrades_are_rejected() {
     let mesh = start_echo_mesh(&[]).await;
     for (node, host) in nodes_and_routes(&mesh) {
         for (head, status, expected) in [
-            ("GET /hello/ HTTP/1.1\r\n", 400, "has a Host header, and this one has none"),
+            ("GET /hello/ HTTP/1.1\r\n", 400, "must have a Host header"),
             ("GET /hello/ HTTP/1.1\r\nHost: HOST\r\nHost: HOST\r\n", 400, "2 Host headers"),
-            ("GET /hello/ HTTP/1.1\r\nHost: show mesh\r\n", 400, "which is no host"),
+            ("GET /hello/ HTTP/1.1\r\nHost: show mesh\r\n", 400, "has the invalid host"),
             ("GET http://HOST/hello/z HTTP/1.1\r\nHost: nobody.mesh\r\n", 200, "GET http://HOST/hello/z\n"),
-            ("GET /hello/ HTTP/1.0\r\n", 404, "no service here answers"),
+            ("GET /hello/ HTTP/1.0\r\n", 404, "no service matches"),
             (
                 "GET /hello/ HTTP/1.1\r\nHost: HOST\r\nConnection: Upgrade, close\r\nUpgrade: websocket\r\n",
                 501,
@@ -244,7 +244,7 @@ async fn certificate_is_reloaded_without_a_restart_and_an_invalid_one_is_ignored
     let mut up = tokio::process::Command::from(up);
     let refused = up.output().await.unwrap();
     let message = String::from_utf8_lossy(&refused.stderr).into_owned();
-    assert!(!refused.status.success() && message.contains("is not that of the certificate"), "{message}");
+    assert!(!refused.status.success() && message.contains("does not match the certificate"), "{message}");
     install_certificate(&root, "service.pem", "service.key");
     let started = up.output().await.unwrap();
     assert!(started.status.success(), "{}", String::from_utf8_lossy(&started.stderr));
@@ -265,18 +265,22 @@ async fn certificate_is_reloaded_without_a_restart_and_an_invalid_one_is_ignored
     let log = || std::fs::read_to_string(node.dir.log()).unwrap();
     for (certificate, key, expected) in [
         ("expired.pem", "service.key", "the new certificate"),
-        ("service.pem", "encrypted.key", "under a passphrase"),
+        ("service.pem", "encrypted.key", "protected by a passphrase"),
     ] {
         let renewed = peer_certificate(&connect_tls(node, "http/1.1").await);
         install_certificate(&root, certificate, key);
         wait_for(expected, secs(20), async || log().contains(expected).then_some(())).await;
-        assert_eq!(peer_certificate(&connect_tls(node, "http/1.1").await), renewed, "the one before stays");
+        assert_eq!(
+            peer_certificate(&connect_tls(node, "http/1.1").await),
+            renewed,
+            "keeping the previous one"
+        );
     }
     // A plain HTTP request to the HTTPS port gets an error that explains the mistake.
     let mut plain = connect(CLIENT, (Ipv4Addr::LOCALHOST, node.port + 3).into()).await;
     plain.write_all(b"GET / HTTP/1.1\r\nHost: a\r\n\r\n").await.unwrap();
     let mut message = String::new();
     plain.read_to_string(&mut message).await.unwrap();
-    assert!(message.starts_with("HTTP/1.1 400 ") && message.contains("speaks HTTPS"), "{message}");
+    assert!(message.starts_with("HTTP/1.1 400 ") && message.contains("requires HTTPS"), "{message}");
     node.run(&["down"]).await.ok();
 }

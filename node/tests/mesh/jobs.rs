@@ -136,7 +136,7 @@ async fn job_prints_the_output_of_its_tasks_and_fails_if_they_fail() {
         node.run(&["job", "run", program, "--lines", lines.to_str().unwrap(), "--name", "two"]).await;
     assert_eq!(result.ok(), hash_line(b"one\n") + &hash_line(b"two\n"));
     let again = node.run(&["job", "run", program, "--lines", lines.to_str().unwrap(), "--name", "two"]).await;
-    assert!(again.stderr.contains("two is there already"), "{}", again.stderr);
+    assert!(again.stderr.contains("two already exists"), "{}", again.stderr);
     assert_eq!(again.ok(), hash_line(b"one\n") + &hash_line(b"two\n"));
 
     let hashes = [hash_line(b"one\n"), hash_line(b"two\n")];
@@ -174,7 +174,7 @@ async fn job_prints_the_output_of_its_tasks_and_fails_if_they_fail() {
     assert!(failed["runs"] == 2 && failed["stderr"].as_str().unwrap().contains("asked to fail"), "{failed}");
 
     node.run(&["job", "run", program, "--name", "endless", "--detach", "--", "spin"]).await.ok();
-    assert_eq!(node.run(&["job", "cancel", "endless"]).await.ok(), "Called endless off\n");
+    assert_eq!(node.run(&["job", "cancel", "endless"]).await.ok(), "Cancelled endless\n");
     let job = wait_for("it is over", secs(20), async || {
         node.client.get::<JobView>("/v1/jobs/endless").await.ok().filter(|job| job.tasks_over == job.tasks)
     })

@@ -55,7 +55,7 @@ async fn log_burst_loses_nothing_and_lines_dropped_in_a_flood_are_reported() {
     wait_for("it is told", secs(60), async || {
         let output = node.run(&["logs", "writer", "--raw"]).await;
         (output.stderr.contains("lines are dropped from here on")
-            || output.stderr.contains("not remembered any more"))
+            || output.stderr.contains("earlier lines were discarded"))
         .then_some(())
     })
     .await;

@@ -91,9 +91,13 @@ async fn nodes_check_a_bucket_before_it_becomes_the_provider() {
         node.run(&["provider", "set", "shop", &format!("blobstore={origin}/{bucket}"), "--secret=keys"]).await
     };
     let refused = set("fotos").await.failed();
-    assert!(refused.contains("has no bucket") && refused.contains("stays where it was"), "{refused}");
+    assert!(refused.contains("has no bucket") && refused.contains("was not changed"), "{refused}");
     assert!(!node.run(&["provider", "ls", "shop"]).await.ok().contains("fotos"));
     let accepted = set("photos").await;
-    assert!(!accepted.stderr.contains("not tried"), "{}", accepted.stderr);
+    assert!(
+        ["not tested", "not checked"].iter().all(|text| !accepted.stderr.contains(text)),
+        "{}",
+        accepted.stderr
+    );
     assert!(accepted.ok().contains("/photos"));
 }

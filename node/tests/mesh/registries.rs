@@ -96,7 +96,7 @@ async fn component_is_pulled_from_a_registry_once_and_then_fetched_from_the_mesh
     let spec = "replicas: each-node\nroute: { host: hello.mesh }\n";
     let by_tag = write_manifest(&mesh, "hello-http", &tagged, spec);
     let output = node.run(&["deploy", "-f", &by_tag, "--wait"]).await;
-    assert!(output.stderr.contains(&format!("{tagged} is {digest}")), "{}", output.stderr);
+    assert!(output.stderr.contains(&format!("{tagged} resolved to {digest}")), "{}", output.stderr);
     assert!(output.ok().contains("Deployed hello, generation 1"));
     let by_digest =
         write_manifest(&mesh, "hello-http", &format!("{}/team/hello@{digest}", registry.host), spec);
@@ -104,11 +104,11 @@ async fn component_is_pulled_from_a_registry_once_and_then_fetched_from_the_mesh
 
     let unknown = write_manifest(&mesh, "hello-http", &tagged.replace(":1.0", ":2.0"), spec);
     let output = node.run(&["deploy", "-f", &unknown]).await.failed();
-    assert!(output.contains("there is no ") && output.contains("it has the tags 1.0"), "{output}");
+    assert!(output.contains(" was not found") && output.contains("available tags: 1.0"), "{output}");
 
     drop(registry);
     let output = node.run(&["deploy", "-f", &by_tag]).await.failed();
-    assert!(output.contains("cannot be asked") && output.contains("refused"), "{output}");
+    assert!(output.contains("cannot reach the registry") && output.contains("refused"), "{output}");
     let ticket = mesh.ticket(1, secs(600)).await;
     mesh.nodes[1].spawn(&["join", &ticket, "--name", "n2"]);
     mesh.nodes[1].wait_until_ready().await;
@@ -159,7 +159,7 @@ async fn registry_login_uses_docker_credentials_without_printing_them() {
     let output = run_with_docker_config(node, &dir, &json!({}), &push).await.failed();
     assert!(output.contains(&format!("docker login {}", registry.host)), "{output}");
     let output = run_with_docker_config(node, &dir, &auth("wrong battery"), &push).await.failed();
-    assert!(output.contains("were not enough") && !output.contains("wrong battery"), "{output}");
+    assert!(output.contains("were not sufficient") && !output.contains("wrong battery"), "{output}");
     for configuration in [auth(PASSWORD), json!({ "credHelpers": { &registry.host: "test" } })] {
         let output = run_with_docker_config(node, &dir, &configuration, &push).await;
         assert!(!output.stderr.contains(PASSWORD) && !output.stdout.contains(PASSWORD));

@@ -48,7 +48,7 @@ async fn invalid_or_modified_releases_are_rejected() {
     other[5_000] ^= 1;
     node.upload(&other).await.unwrap();
     let signed = keys.statement("forged", b"what nobody handed in").sign(&keys.publisher);
-    assert_rejected(node, &keys, signed, "is not here").await;
+    assert_rejected(node, &keys, signed, "is not on this node").await;
     let mismatched = ReleaseStatement { sha256: [0; 32], ..valid.clone() };
     assert_rejected(node, &keys, mismatched.sign(&keys.publisher), "SHA-256").await;
     let mismatched = ReleaseStatement { size: 17, ..valid.clone() };
@@ -161,7 +161,7 @@ async fn used_expired_or_modified_tickets_are_rejected() {
     let mut ticket: Ticket = short_lived.parse().unwrap();
     wait_for("its end", secs(5), async || (now_ms() > ticket.expires.0).then_some(())).await;
     let error = mesh.nodes[2].run(&["join", &short_lived, "--port", &port]).await.failed();
-    assert!(error.contains("was good until") && error.contains("fix:"), "{error}");
+    assert!(error.contains("the ticket expired at") && error.contains("fix:"), "{error}");
     ticket.expires = Wall(now_ms() + 600_000);
     let error = mesh.nodes[2].run(&["join", &ticket.to_string(), "--port", &port]).await.failed();
     assert!(error.contains("the ticket has expired"), "{error}");

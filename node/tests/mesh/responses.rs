@@ -289,7 +289,7 @@ async fn streaming_guest_receives_its_upload_and_an_oversized_upload_is_logged()
         assert_ne!(code, Some(0), "the answer has begun, and breaks off");
         wait_for("the limit in the log", secs(20), async || {
             let log = mesh.nodes[1].run(&["logs", "once"]).await.ok();
-            (log.matches("a body has at most 16777216 bytes").count() > before).then_some(())
+            (log.matches("the body exceeds the limit of 16777216 bytes").count() > before).then_some(())
         })
         .await;
     }

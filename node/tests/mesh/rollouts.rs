@@ -66,7 +66,7 @@ async fn good_update_completes_and_bad_update_rolls_back_without_failing_a_reque
     let output = node.run(&["rollout", "status", "hello"]).await.ok();
     assert_eq!(
         output,
-        "hello: nothing is rolled out: generation 1 runs, and there is nothing to go back to\n"
+        "hello: no rollout in progress: generation 1 is running, and there is no previous revision\n"
     );
 
     let (load, min_running) = (Load::start(&mesh.nodes[1]), ReplicaMonitor::start(node));
@@ -79,10 +79,10 @@ async fn good_update_completes_and_bad_update_rolls_back_without_failing_a_reque
     // A revision that traps in its health check never replaces a healthy one.
     let (load, min_running) = (Load::start(&mesh.nodes[2]), ReplicaMonitor::start(node));
     let output = deploy("trap-on-call", &spec("three")).await.failed();
-    assert!(output.contains("generation 3 of hello did not come up"), "{output}");
-    assert!(output.contains("replicas run generation 2 again"), "{output}");
+    assert!(output.contains("generation 3 of hello failed to start"), "{output}");
+    assert!(output.contains("was rolled back to generation 2"), "{output}");
     let output = node.run(&["rollout", "status", "hello"]).await.ok();
-    assert!(output.contains("and replicas run 2 again"), "{output}");
+    assert!(output.contains("and the replicas were rolled back to generation 2"), "{output}");
     assert_eq!(load.finish().await, BTreeSet::from(["two".to_owned()]));
     assert!(min_running.finish().await >= REPLICAS - MAX_UNAVAILABLE);
     let events = node.run(&["events", "hello"]).await.ok();
@@ -94,15 +94,11 @@ async fn good_update_completes_and_bad_update_rolls_back_without_failing_a_reque
 
     // `get` reports the revision that is running, and `plan` shows the effect of another attempt.
     let output = node.run(&["get", "hello"]).await;
-    let expected = "hello runs version 1.0.0 of generation 2, since generation 3 did not come up; ";
+    let expected = "hello runs version 1.0.0 of generation 2, because generation 3 failed to start; ";
     assert!(output.stderr.starts_with(expected), "{}", output.stderr);
     let output = node.run(&["plan", "-f", file.to_str().unwrap()]).await;
-    assert!(output.stdout.starts_with("hello: 12 would begin anew\n"), "{}", output.stdout);
-    assert!(
-        output.stdout.contains("generation 3 did not come up: it is tried once more"),
-        "{}",
-        output.stdout
-    );
+    assert!(output.stdout.starts_with("hello: 12 would restart\n"), "{}", output.stdout);
+    assert!(output.stdout.contains("generation 3 failed to start and will be retried"), "{}", output.stdout);
     assert!(output.stdout.contains("spec.env.GREETING"), "beside what runs: {}", output.stdout);
 
     // Scaling applies to the running revision, and neither retries nor mentions the failed one.
@@ -112,16 +108,16 @@ async fn good_update_completes_and_bad_update_rolls_back_without_failing_a_reque
     // Deploying the failed revision again retries it.
     let output = deploy("trap-on-call", &spec("three")).await;
     assert!(output.stdout.contains("Deployed hello, generation 5"), "{}", output.stdout);
-    assert!(output.failed().contains("generation 5 of hello did not come up"));
+    assert!(output.failed().contains("generation 5 of hello failed to start"));
 
     // `rollout undo` makes the rollback permanent. A second undo is rejected.
     let load = Load::start(&mesh.nodes[1]);
     let output = node.run(&["rollout", "undo", "hello"]).await.ok();
-    assert_eq!(output, "hello goes back to version 1.0.0, which was generation 2, as generation 6\n");
+    assert_eq!(output, "Rolling hello back to version 1.0.0 (generation 2), as generation 6\n");
     node.run(&["rollout", "status", "hello", "--wait", "--timeout", "90s"]).await.ok();
     assert_eq!(load.finish().await, BTreeSet::from(["two".to_owned()]));
     let output = node.run(&["rollout", "undo", "hello"]).await.failed();
-    assert!(output.contains("hello went back already, to version 1.0.0"), "{output}");
+    assert!(output.contains("hello was already rolled back to version 1.0.0"), "{output}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -158,11 +154,8 @@ async fn paused_rollout_makes_no_progress_until_it_is_resumed() {
     })
     .await;
     let output = node.run(&["rollout", "pause", "greeter"]).await.ok();
-    assert_eq!(output, "The rollout of greeter is paused already\n");
-    assert_eq!(
-        node.run(&["rollout", "resume", "greeter"]).await.ok(),
-        "Goes on with the rollout of greeter\n"
-    );
+    assert_eq!(output, "The rollout of greeter is already paused\n");
+    assert_eq!(node.run(&["rollout", "resume", "greeter"]).await.ok(), "Resumed the rollout of greeter\n");
     assert_eq!(rollout().await.state, RolloutState::Progressing);
     // An undo is an ordinary rollout, so it also updates one replica at a time.
     node.run(&["rollout", "undo", "greeter"]).await.ok();

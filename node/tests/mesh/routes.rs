@@ -53,7 +53,10 @@ async fn unreachable_or_unrunnable_deployment_is_rejected_with_advice() {
     let second =
         write("second.yaml", &manifest("second", "hello-http", "route: { host: hello.mesh, path: / }\n"));
     let output = node.run(&["deploy", "-f", &second]).await.failed();
-    assert!(output.contains("hello.mesh/ is the route of hello already, so second cannot"), "{output}");
+    assert!(
+        output.contains("cannot use the route hello.mesh/ for second: it is already used by hello"),
+        "{output}"
+    );
     let other_path = manifest("beside", "hello-http", "route: { host: hello.mesh, path: /api }\n");
     node.run(&["deploy", "-f", &write("beside.yaml", &other_path)]).await.ok();
     node.run(&["deploy", "-f", &valid]).await.ok();
@@ -91,17 +94,23 @@ async fn route_conflict_from_a_partition_is_reported_and_the_first_workload_by_n
         })
         .await;
         let output = node.run(&["status"]).await.ok();
-        assert!(output.contains("shop.mesh/ is the route of alpha and beta: alpha answers"), "{output}");
+        assert!(output.contains("shop.mesh/ is the route of alpha and beta: alpha serves it"), "{output}");
         for name in ["alpha", "beta"] {
             let output = node.run(&["describe", name]).await.ok();
-            assert!(output.contains("shop.mesh/ is the route of alpha and beta: alpha answers"), "{output}");
+            assert!(
+                output.contains("shop.mesh/ is the route of alpha and beta: alpha serves it"),
+                "{output}"
+            );
         }
         let views: Vec<WorkloadView> = node.get("/v1/workloads").await;
         assert_eq!(views[0].rivals, [views[1].name.clone()]);
     }
     // Now that the nodes are connected, a third workload with the same route is rejected.
     let output = mesh.nodes[0].submit(record("gamma")).await.unwrap_err();
-    assert!(output.contains("shop.mesh/ is the route of alpha already, so gamma cannot"), "{output}");
+    assert!(
+        output.contains("cannot use the route shop.mesh/ for gamma: it is already used by alpha"),
+        "{output}"
+    );
     mesh.nodes[0].run(&["delete", "beta"]).await.ok();
     wait_for("the end of the conflict", secs(20), async || {
         mesh.nodes[1].get::<Status>("/v1/status").await.conflicts.is_empty().then_some(())

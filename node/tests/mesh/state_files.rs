@@ -63,14 +63,14 @@ async fn empty_settings_are_restored_from_the_last_start_or_reported() {
     std::fs::remove_file(node.dir.last_settings()).unwrap();
     run_on_loopback(node, &["up", "-d"]).await.failed();
     let output = node.run(&["status"]).await.failed();
-    assert!(output.contains("it ended ") && output.contains("node.yaml is empty"), "{output}");
+    assert!(output.contains("it exited ") && output.contains("node.yaml is empty"), "{output}");
     std::fs::remove_file(node.dir.settings()).unwrap();
     run_on_loopback(node, &["up", "-d", "--label=tier=cloud"]).await.ok();
     let output = node.run(&["status"]).await.ok();
     assert!(output.contains("tier=cloud") && output.contains("mDNS off"), "{output}");
     node.run(&["down"]).await.ok();
     let output = node.run(&["status"]).await.failed();
-    assert!(!output.contains("it ended") && !output.contains("killed"), "it ended in order: {output}");
+    assert!(!output.contains("it exited") && !output.contains("killed"), "it ended in order: {output}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -143,7 +143,7 @@ async fn fresh_store_moves_an_empty_database_aside_and_the_node_rejoins() {
         assert!(output.contains("state.redb") && output.contains("--fresh-store"), "{output}");
     }
     let output = mesh.nodes[1].run(&["status"]).await.failed();
-    assert!(output.contains("it ended ") && output.contains("--fresh-store"), "{output}");
+    assert!(output.contains("it exited ") && output.contains("--fresh-store"), "{output}");
     mesh.nodes[1].spawn(&["up", "--fresh-store"]);
     assert_eq!(wait_for_rejoin(&mut mesh, 1).await, (id, "n2".to_owned()));
     assert_eq!(files_with_prefix(&mesh.nodes[1], "state.redb.damaged-").len(), 1);
@@ -180,7 +180,7 @@ async fn cloned_disk_or_node_without_its_key_joins_as_a_new_node() {
     truncate_file(&mesh.nodes[1].dir.key(KeyFile::Node));
     let output = run_on_loopback(&mesh.nodes[1], &["up", "-d"]).await.failed();
     assert!(
-        output.contains("node.key holds no secret key") && output.contains("join TICKET --new-key"),
+        output.contains("node.key does not contain a secret key") && output.contains("join TICKET --new-key"),
         "{output}"
     );
     mesh.nodes[1].spawn(&["join", &ticket, "--new-key", "--name", "n4"]);
@@ -217,7 +217,7 @@ async fn founder_restarts_after_losing_files_that_can_be_recreated() {
     truncate_file(&dir.key(KeyFile::Admission));
     mesh.nodes[0].up().await;
     let output = mesh.nodes[0].run(&["ticket", "create"]).await.failed();
-    assert!(output.contains("admission.key holds no secret key"), "{output}");
+    assert!(output.contains("admission.key does not contain a secret key"), "{output}");
     std::fs::write(dir.key(KeyFile::Admission), admission).unwrap();
     mesh.nodes[0].run(&["ticket", "create"]).await.ok();
     mesh.nodes[0].kill();

@@ -137,7 +137,7 @@ async fn provider_swap_is_rejected_while_a_node_cannot_switch() {
     set_provider(node, &url, &["--copy"]).await.ok();
     assert_eq!(increment_counter(node.ingress()).await, 2);
     let listed = node.run(&["provider", "ls", "shop"]).await.ok();
-    assert!(listed.contains(&url) && listed.contains("the manifest says mesh"), "{listed}");
+    assert!(listed.contains(&url) && listed.contains("the manifest specifies mesh"), "{listed}");
     node.run(&["delete", "shop"]).await.ok();
     node.deploy(&shop_manifest("counter", "mesh")).await;
     assert!(

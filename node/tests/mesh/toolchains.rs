@@ -75,7 +75,7 @@ async fn check_programs(dir: &Path, programs: &[Program]) {
         let output = mesh.nodes[0].run(&run).await;
         assert_eq!(output.stdout, format!("{language}: Hi\n"), "{program}: {}", output.stderr);
         let reason = output.failed();
-        let expected = [format!("{language}: no input\n"), format!("ended with status {status}\n")];
+        let expected = [format!("{language}: no input\n"), format!("exited with status {status}\n")];
         assert!(expected.iter().all(|line| reason.contains(line)), "{program}: {reason}");
     }
 }

@@ -13,7 +13,7 @@ async fn operator_key_works_from_its_grant_until_its_revocation() {
     let file = file.to_str().unwrap();
 
     let granted = node.run(&["grant", "--key-file", file, "--role", "operate", "--for", "30d"]).await;
-    assert!(granted.stderr.contains("second.key, readable by you alone"), "{}", granted.stderr);
+    assert!(granted.stderr.contains("second.key, readable only by you"), "{}", granted.stderr);
     let granted = granted.ok();
     let (key, rest) = granted.split_once(' ').unwrap();
     assert!(rest.starts_with("may operate until "), "{granted}");

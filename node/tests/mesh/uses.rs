@@ -78,11 +78,11 @@ async fn import_missing_from_uses_is_rejected_immediately_with_the_line_to_add()
     write(manifest("config", "read-config", route));
     let started = Instant::now();
     let refused = node.run(&["deploy", "-f", path_text]).await.failed();
-    assert!(refused.contains("say `uses: { config: { region: eu-central } }`"), "{refused}");
+    assert!(refused.contains("add `uses: { config: { region: eu-central } }`"), "{refused}");
     assert!(started.elapsed() < secs(1), "{:?}", started.elapsed());
     write(manifest("config", "hello-http", &format!("uses: {{ http: [a.example] }}\n{route}")));
     let unused = node.run(&["deploy", "-f", path_text]).await.failed();
-    assert!(unused.contains("`uses.http` is for a component that imports"), "{unused}");
+    assert!(unused.contains("`uses.http` is set, but the component does not import"), "{unused}");
 
     write(manifest("config", "read-config", &format!("uses: {{ config: {{ region: here }} }}\n{route}")));
     let planned = node.run(&["plan", "-f", path_text]).await.stdout;
@@ -149,7 +149,7 @@ async fn job_tasks_can_use_the_stores_in_their_manifest() {
     let path_text = path.to_str().unwrap();
     std::fs::write(&path, job("")).unwrap();
     let refused = mesh.nodes[0].run(&["job", "run", "-f", path_text]).await.failed();
-    assert!(refused.contains("say `uses: { keyvalue: { default: memory } }`"), "{refused}");
+    assert!(refused.contains("add `uses: { keyvalue: { default: memory } }`"), "{refused}");
     std::fs::write(&path, job("      uses: { keyvalue: { default: memory } }\n")).unwrap();
     assert_eq!(mesh.nodes[0].run(&["job", "run", "-f", path_text]).await.ok(), "2");
     // Another job with the same program starts with an empty store.

@@ -17,7 +17,7 @@ const UNPLACEABLE: [(&str, &str, &str); 9] = [
     (
         "contradiction",
         "placement: { requires: [tier=edge, \"tier in (cloud, orbit)\"] }\n",
-        "its conditions `tier=edge` and `tier in (cloud, orbit)` contradict one another",
+        "its conditions `tier=edge` and `tier in (cloud, orbit)` contradict each other",
     ),
     (
         "memory",
@@ -38,7 +38,7 @@ const UNPLACEABLE: [(&str, &str, &str); 9] = [
     (
         "capability",
         "resources: { cpu: 100m }\n",
-        "no node can take it (2 of 2: grants no guest `wasi:http/types@0.2.12`)",
+        "no node can take it (2 of 2: denies guests access to `wasi:http/types@0.2.12`)",
     ),
     (
         "spread",
@@ -48,7 +48,7 @@ const UNPLACEABLE: [(&str, &str, &str); 9] = [
     (
         "latency",
         "placement: { near: [{ labels: [site=moon], within: 5ms }] }\n",
-        "no node can take it (2 of 2: knows no way to nodes with site=moon)",
+        "no node can take it (2 of 2: has no path to nodes with site=moon)",
     ),
 ];
 
@@ -80,7 +80,7 @@ async fn unplaceable_workload_is_explained_before_and_after_deploy() {
                 async || {
                     let output = node.run(&["why", name]).await;
                     last = output.stdout.lines().next().unwrap_or_default().to_owned();
-                    let expected = format!("{name}/0 runs nowhere: {reason}");
+                    let expected = format!("{name}/0 is not running: {reason}");
                     (last == expected).then_some(())
                 },
             )
@@ -203,7 +203,7 @@ async fn replicas_over_quota_are_not_placed_until_the_quota_allows_them() {
     assert!(output.stdout.contains(quota_reason), "{}", output.stdout);
     node.run(&["deploy", "-f", path]).await.ok();
     for node in [node, other] {
-        let expected = format!("greeter/2 runs nowhere: {quota_reason}");
+        let expected = format!("greeter/2 is not running: {quota_reason}");
         wait_for(&format!("the placement reason on {}", node.name), secs(30), async || {
             let output = node.run(&["why", "greeter/2"]).await;
             (output.stdout.lines().next() == Some(&expected)).then_some(())
@@ -258,7 +258,7 @@ async fn why_reports_the_next_pass_if_only_a_dark_node_fits() {
     ground.run(&["deploy", "-f", file.to_str().unwrap()]).await.ok();
     let when = wait_for("the time of the next pass", secs(60), async || {
         let output = ground.run(&["why", "orbiter"]).await.ok();
-        let (_, when) = output.lines().next()?.split_once("is out of reach until ")?;
+        let (_, when) = output.lines().next()?.split_once("is unreachable until ")?;
         Some(when.split(" UTC").next()?.to_owned())
     })
     .await;
@@ -303,7 +303,7 @@ async fn failure_on_another_node_is_reported_by_the_queried_node() {
     let output = node.run(&["deploy", "-f", file.to_str().unwrap(), "--wait", "--timeout", "15s"]).await;
     assert!(output.failed().contains("bad/0 failed: its health check /health"));
     let why = node.run(&["why", "bad"]).await.ok();
-    let line = why.lines().find(|line| line.starts_with("What last went wrong: ")).expect(&why);
+    let line = why.lines().find(|line| line.starts_with("Last failure: ")).expect(&why);
     assert!(line.contains(" n2 ") && line.contains("health check /health"), "{line}");
     let why: Why = node.run(&["why", "bad", "-o", "json"]).await.json();
     assert_eq!(why.last_failure.unwrap().node, mesh.ids().await[1]);

@@ -152,5 +152,5 @@ async fn a_body_keeps_its_encoding() {
     let mut aborted = Vec::new();
     abort_body(&mut aborted, &WireFailure { code: 4, text: "it trapped".to_owned() }).await.unwrap();
     let error = read_chunk(&mut &pinned!("http-body-aborted-why", &aborted)[..]).await.unwrap_err();
-    assert_eq!(error.to_string(), "the other side could not finish the body: it trapped");
+    assert_eq!(error.to_string(), "the sender could not finish the body: it trapped");
 }
