@@ -277,7 +277,7 @@ async fn scaling_a_workload_keeps_existing_replicas_running() {
     assert_eq!(output, "Scaled greeter from 1 replica to 3, generation 2\n");
     let output = node.run(&["scale", "greeter", "3"]).await.ok();
     assert_eq!(output, "greeter already has 3 replicas\n");
-    let started = |events: &str| events.lines().filter(|line| line.contains("greeter/0 runs")).count();
+    let started = |events: &str| events.lines().filter(|line| line.contains("greeter/0 is running")).count();
     assert_eq!(started(&node.run(&["events", "greeter"]).await.ok()), 1, "slot 0 was not restarted");
     assert!(node.run(&["scale", "nobody", "2"]).await.failed().contains("no workload is called nobody"));
     assert!(node.run(&["scale", "greeter", "0"]).await.failed().contains("`orbweave delete NAME`"));
