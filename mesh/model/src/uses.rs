@@ -263,7 +263,9 @@ impl FromStr for Destination {
         let rest = text.split_once("://").map_or(text, |(_, rest)| rest);
         let authority = rest.split(['/', '?', '#']).next().unwrap_or_default();
         if authority != text || text.contains('@') {
-            let host = authority.rsplit('@').next().unwrap_or_default();
+            // A password may contain a slash, so remove the credentials before the path.
+            let host =
+                rest.rsplit('@').next().unwrap_or_default().split(['/', '?', '#']).next().unwrap_or_default();
             return Err(DestinationError::Url(host.chars().take(80).collect()));
         }
         // The colons in an IPv6 address are not port separators.
@@ -373,6 +375,7 @@ mod tests {
         for (text, expected) in [
             ("https://api.example.com:8443/v1", "write api.example.com:8443"),
             ("me:secret@api.example.com", "write api.example.com"),
+            ("https://me:sec/ret@api.example.com/v1", "write api.example.com"),
             ("api.example.com:0", "no port"),
             ("api.example.com:http", "no port"),
             ("*", "a wildcard"),
